@@ -13,16 +13,18 @@ use swarm_domain::container::resources::Resources;
 use swarm_domain::node::degradation::DegradationKind;
 use swarm_domain::node::{Description, Platform};
 use swarm_domain::volume::ReportedVolume;
+use swarm_domain::volume::fault::{VolumeFault, VolumeFaultReport};
 use swarm_env::Env;
-use swarm_runtime::Runtime;
+use swarm_runtime::{ENGINE_RULES_REMOVED, Runtime};
 use tokio::sync::watch;
 
-use super::shared_state::{CsiReport, SharedState, UnusableNetwork};
+use super::shared_state::{CsiReport, NetworkStatus, SharedState, UnusableNetwork};
 
 /// Interval at which the engine's description is refreshed, to find changes that cause no event (labels, plugins).
 const REFRESH_INTERVAL: Duration = Duration::from_secs(20);
 /// Retry interval while the engine does not respond.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const SHUTTING_DOWN: &str = "its host is shutting down";
 
 /// Keeps this node's description, which the agent reports to the managers, up to date. The engine is queried only when
 /// its connection changes and every `REFRESH_INTERVAL`, not on network changes: a query costs the engine as much as
@@ -81,21 +83,11 @@ async fn publish_changes(shared: &SharedState, mut engine: watch::Receiver<Optio
         (shared.image_volumes.subscribe(), shared.alarms.subscribe());
     let mut leases = shared.volume_leases.subscribe();
     let mut shortage = shared.shortage.subscribe();
+    let mut volume_faults = shared.volume_faults.subscribe();
     loop {
         let Some(description) = engine.borrow_and_update().clone() else { return };
         let network = networks.borrow_and_update().clone();
-        // The first fault is reported, so a shortage must not hide one that keeps all tasks from starting.
-        let faults = [
-            (
-                description.degradation().unwrap_or(DegradationKind::Unusable),
-                description.degraded.clone(),
-            ),
-            (DegradationKind::Unusable, journal_error.borrow_and_update().clone()),
-            (DegradationKind::Unusable, node_problem.borrow_and_update().clone()),
-            (DegradationKind::Unusable, network.problem),
-            (DegradationKind::Shortage, shortage.borrow_and_update().clone()),
-        ];
-        let (degraded_kind, degraded) = faults.into_iter().find(|(_, it)| !it.is_empty()).unzip();
+        let (degraded_kind, degraded) = degradation(shared, &description, &network).unzip();
         let CsiReport { plugins, mounted } = csi.borrow_and_update().clone();
         let whole = Description {
             degraded: degraded.unwrap_or_default(),
@@ -103,6 +95,7 @@ async fn publish_changes(shared: &SharedState, mut engine: watch::Receiver<Optio
             csi_plugins: plugins.into_values().collect(),
             mounted_cluster_volumes: mounted,
             volume_leases: leases.borrow_and_update().report(),
+            volume_faults: volume_faults.borrow_and_update().clone(),
             taken_ports: network.taken,
             shut: network.shut,
             unusable_networks: UnusableNetwork::reasons(&network.unusable),
@@ -123,6 +116,7 @@ async fn publish_changes(shared: &SharedState, mut engine: watch::Receiver<Optio
             changed = networks.changed() => if changed.is_err() { return },
             changed = node_problem.changed() => if changed.is_err() { return },
             changed = shortage.changed() => if changed.is_err() { return },
+            changed = volume_faults.changed() => if changed.is_err() { return },
             changed = volumes.changed() => if changed.is_err() { return },
             changed = journal_error.changed() => if changed.is_err() { return },
             changed = csi.changed() => if changed.is_err() { return },
@@ -135,6 +129,41 @@ async fn publish_changes(shared: &SharedState, mut engine: watch::Receiver<Optio
             changed = connectivity.changed() => if changed.is_err() { return },
         }
     }
+}
+
+/// Returns the fault that the node reports. A shortage must not hide one that keeps all tasks from starting.
+fn degradation(
+    shared: &SharedState,
+    engine: &Description,
+    network: &NetworkStatus,
+) -> Option<(DegradationKind, String)> {
+    let text_if = |applies: bool, text: &str| if applies { text.to_owned() } else { String::new() };
+    let is_shutting_down = shared.volume_leases.borrow().is_host_shutting_down;
+    let faults = [
+        (engine.degradation().unwrap_or(DegradationKind::Unusable), engine.degraded.clone()),
+        (DegradationKind::ShuttingDown, text_if(is_shutting_down, SHUTTING_DOWN)),
+        (DegradationKind::Unusable, shared.journal_error.borrow().clone()),
+        (DegradationKind::Unusable, shared.node_problem.borrow().clone()),
+        (DegradationKind::Unusable, network.problem.clone()),
+        (DegradationKind::Shortage, broken_disk_text(&shared.volume_faults.borrow())),
+        (DegradationKind::Shortage, shared.shortage.borrow().clone()),
+        // The engine still starts containers in the networks that it has.
+        (
+            DegradationKind::Shortage,
+            text_if(network.are_engine_rules_removed, ENGINE_RULES_REMOVED),
+        ),
+    ];
+    faults.into_iter().find(|(_, text)| !text.is_empty())
+}
+
+fn broken_disk_text(faults: &VolumeFaultReport) -> String {
+    let text = |(volume, fault)| {
+        format!(
+            "the volume {volume} {}: check `dmesg`, and repair the disk",
+            VolumeFault::Disk(fault)
+        )
+    };
+    faults.broken_disk().map(text).unwrap_or_default()
 }
 
 /// Publishes this node's description if it has changed.

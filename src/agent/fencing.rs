@@ -4,20 +4,21 @@
 //! failover may run while the leader or the standby node renews the *volume lease* (`domain/volume/lease`). When that ends, five
 //! layers stop the task. Each covers a fault of those above it, and the managers wait for the last deadline.
 //!
-//! | layer | code | trigger | deadline | covers |
-//! |---|---|---|---|---|
-//! | graceful stop | `leader_timeout`, `runner/at_most_once` | no acknowledgement | 20 s | a partition |
-//! | the engine's pause | `runner/volume_lease` | no renewal of the volume lease | 10 s | a partition; the task can resume |
-//! | the watchdog freezes or kills | `watchdog/containers` | either | the above, and the grace period or 0.8 s | a daemon or engine that hangs |
-//! | the kernel drops packets | `overlay/packet_deadline` | the watchdog does not extend it | the watchdog's | a watchdog that hangs, too |
-//! | a shell kills | `watchdog/kill_timer` | the same, without a local volume | 2 s after the watchdog's | writes to a share, which need no packet of the task |
+//! | layer | code | acts | covers |
+//! |---|---|---|---|
+//! | graceful stop | `leader_timeout`, `runner/at_most_once` | 20 s after the last acknowledgement | a partition |
+//! | the engine pauses | `runner/volume_lease` | 10 s after the last renewal | a partition; the task can resume |
+//! | the watchdog freezes or kills | `watchdog/containers` | 0.8 s or the grace period later | a daemon or engine that hangs |
+//! | the kernel drops packets | `overlay/packet_deadline` | at the watchdog's deadline | a watchdog that hangs, too |
+//! | a shell kills | `watchdog/kill_timer` | 2 s later, without a local volume | writes to a share, which the host sends |
 //!
 //! `supervisor` keeps the watchdog running, sends it its configuration (`config`), and publishes its decisions (`status`).
-//! `suspension` lifts the deadlines while no successor can start, and `lost_sources` is the standby node's part. `shutdown` and
-//! `hung_disk` give volumes up. The managers' part is in `planner/fence` and `state/volumes/failover`.
+//! `suspension` lifts the deadlines while no successor can start, and `lost_sources` is the standby node's part. `shutdown`,
+//! `disk_probe` and `writer_stop` let volumes leave a node that is up. The managers' part is in `planner/fence` and
+//! `state/volumes/failover`.
 
 mod config;
-mod hung_disk;
+mod disk_probe;
 mod leader_timeout;
 mod lost_sources;
 mod shutdown;
@@ -25,6 +26,7 @@ pub(crate) mod status;
 mod supervisor;
 mod suspension;
 pub mod watchdog;
+pub(crate) mod writer_stop;
 
 use std::sync::Arc;
 
@@ -32,6 +34,7 @@ use self::leader_timeout::FencingMonitor;
 pub(crate) use self::leader_timeout::{has_at_most_once_task, millis};
 use self::status::VolumeLeases;
 use super::AgentHandle;
+use super::shared_state::SharedState;
 
 impl AgentHandle {
     /// Publishes the leases that follow from the journal, and then keeps them up to date. No task runner may exist yet.
@@ -40,7 +43,7 @@ impl AgentHandle {
         let supervisor = supervisor::WatchdogSupervisor::start(self.clone(), lost_sources).await;
         // Tasks need their leases while they stop, which is after `work` has ended.
         self.scope.spawn("lease watchdog", supervisor.run());
-        self.work.spawn("volume disk probes", hung_disk::run(self.clone()));
+        self.work.spawn("volume disk probes", disk_probe::run(self.clone()));
         self.work.spawn("lease source probes", lost_sources::run(self.clone(), lost));
         let monitor =
             FencingMonitor::new(self.deps.env.clone(), Arc::clone(&self.shared), &self.settings);
@@ -48,10 +51,14 @@ impl AgentHandle {
     }
 
     fn edit_volume_leases(&self, edit: impl FnOnce(&mut VolumeLeases)) {
-        self.shared.volume_leases.send_if_modified(|known| {
-            let before = Arc::clone(known);
-            edit(Arc::make_mut(known));
-            before != *known
-        });
+        edit_volume_leases(&self.shared, edit);
     }
+}
+
+fn edit_volume_leases(shared: &SharedState, edit: impl FnOnce(&mut VolumeLeases)) {
+    shared.volume_leases.send_if_modified(|known| {
+        let before = Arc::clone(known);
+        edit(Arc::make_mut(known));
+        before != *known
+    });
 }

@@ -124,7 +124,6 @@ impl AgentHandle {
     /// `live-restore` not at all.
     pub async fn prepare_host_shutdown(&self) {
         if self.has_remote_managers() {
-            self.hand_over_volumes().await;
             self.notify_remote_manager().await;
         }
         // The runners stop first, so the reported states of the tasks stay as they are.

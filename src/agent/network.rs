@@ -15,7 +15,7 @@ use swarm_domain::node::assignment::AssignmentItemKey;
 use swarm_domain::{AssignmentSet, Network, NetworkId, NodeId, Position};
 use swarm_env::{Env, ExponentialBackoff, Instant};
 use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope};
-use swarm_runtime::{DesiredBridgeNetwork, ENGINE_RULES_REMOVED, Error, Runtime};
+use swarm_runtime::{DesiredBridgeNetwork, Error, Runtime};
 use tokio::sync::watch;
 
 use super::overlay_driver::OverlayDriver;
@@ -307,11 +307,11 @@ impl NetworkReconciler {
             for (_, it) in unusable.iter().filter(|(id, _)| !networks.unusable.contains_key(id)) {
                 tracing::warn!(network = it.name, reason = it.reason, "cannot use a network");
             }
-            let problem = if are_engine_rules_removed { ENGINE_RULES_REMOVED } else { "" };
             let next = NetworkStatus {
                 ready,
                 unusable,
-                problem: problem.to_owned(),
+                problem: String::new(),
+                are_engine_rules_removed,
                 taken,
                 shut: firewall_warning,
                 addresses,

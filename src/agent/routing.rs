@@ -204,6 +204,7 @@ mod tests {
             stack: None,
             hostname_pattern: None,
             is_secondary: false,
+            is_at_most_once: false,
             mode: EndpointMode::Vip,
             ports: Vec::new(),
             endpoints: (0..).zip(endpoints).map(endpoint).collect(),

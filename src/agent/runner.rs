@@ -188,9 +188,12 @@ impl TaskRunner {
             let exit = self.exit_without_engine();
             let is_leased = self.is_leased(&wanted);
             let expiry = volume_lease::expiry(self.wanted.clone());
+            let stop_request =
+                volume_lease::stop_request(self.wanted.clone(), wanted.requested_stop());
             tokio::select! {
                 biased;
                 () = expiry, if is_leased => {}
+                () = stop_request, if wanted.is_once() => {}
                 control = self.perform(operation, &wanted) => if control == RunnerLoopControl::Exit { break },
                 error = exit => self.report_vanished(error).await,
             }

@@ -4,6 +4,7 @@
 //! already has are refused, whichever manager sent them.
 
 mod assignments;
+mod journal_writes;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -38,9 +39,6 @@ const MAX_STATUSES_PER_REPORT: usize = 1000;
 /// How long task statuses with a state before `Running` are delayed so that they can be sent in one report. Batching
 /// matters because each report causes a disk write on every manager, in addition to the engine's own writes.
 const STATUS_BATCH_DELAY: Duration = Duration::from_millis(200);
-/// If a journal write takes longer, the disk counts as hanging: the node stops its heartbeats, so that its tasks move to
-/// other nodes.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the agent's session with a manager ended.
 #[derive(Debug, thiserror::Error)]
@@ -65,8 +63,8 @@ pub(super) enum SessionEndReason {
     AddressChanged,
     #[error("the manager's address has changed, or it is no longer a manager")]
     ManagerDelisted,
-    #[error("{0}")]
-    Journal(String),
+    #[error("assignments were missed while the journal could not be written")]
+    MissedAssignments,
 }
 
 /// The agent's session with a manager, over which it receives assignments and sends heartbeats and task statuses.
@@ -100,6 +98,9 @@ pub(super) struct ManagerSession<'a> {
     next_heartbeat: Instant,
     /// When the queued task statuses are due to be sent.
     report_at: Option<Instant>,
+    /// Whether the journal has failed or hung, so that the session takes no more assignments. It goes on for the reports and
+    /// the tunnels, by which volumes leave the node, and is replaced once the journal works.
+    has_missed_assignments: bool,
 }
 
 impl<'a> ManagerSession<'a> {
@@ -138,6 +139,7 @@ impl<'a> ManagerSession<'a> {
             heartbeat_interval: connector.timing.agent_heartbeat,
             next_heartbeat: connector.env.clock.instant(),
             report_at: None,
+            has_missed_assignments: false,
         };
         session.send_hello().await?;
         session.receive_welcome().await?;
@@ -166,6 +168,7 @@ impl<'a> ManagerSession<'a> {
         let mut leaving = shared.leaving.subscribe();
         let (mut own, hello_addr) = (shared.addr.subscribe(), self.own);
         let mut draining = shared.draining.subscribe();
+        let mut journal_error = shared.journal_error.subscribe();
         let mut told = ClusterLeaveProgress::NotLeaving;
         self.report(&shared, &mut descriptions).await?;
         let elsewhere = migration.connect_to_remote_manager(self.connector, self.addr);
@@ -177,6 +180,9 @@ impl<'a> ManagerSession<'a> {
             tokio::select! {
                 biased;
                 () = env.clock.sleep(self.next_heartbeat.since(now)) => self.heartbeat().await?,
+                Ok(()) = async { journal_error.wait_for(String::is_empty).await.map(drop) }, if self.has_missed_assignments => {
+                    return Err(SessionEndReason::MissedAssignments);
+                }
                 message = self.link.incoming.recv() => {
                     let message = message.ok_or(SessionEndReason::Closed)??;
                     self.receive(message).await?;
@@ -382,39 +388,15 @@ impl<'a> ManagerSession<'a> {
         self.send(ToManager::Report(Report { tasks, description_json, trust })).await
     }
 
-    /// Writes an entry to the agent's assignment journal and waits until it is on disk. Heartbeats continue meanwhile,
-    /// for up to `FLUSH_TIMEOUT`, because a slow disk flush could otherwise let the node's liveness lease expire.
-    async fn write(&mut self, entry: JournalEntry) -> Result<(), SessionEndReason> {
-        let connector = self.connector;
-        let mut written = std::pin::pin!(connector.shared.write(entry));
-        let (mut is_heard, clock) = (true, &connector.env.clock);
-        let deadline = clock.instant().after(FLUSH_TIMEOUT);
-        let is_hanging = &connector.shared.is_disk_hanging;
-        loop {
-            let now = clock.instant();
-            tokio::select! {
-                biased;
-                written = &mut written => {
-                    is_hanging.send_replace(false);
-                    return written.map_err(SessionEndReason::Journal);
-                }
-                () = clock.sleep(deadline.since(now)), if !*is_hanging.borrow() => {
-                    is_hanging.send_replace(true);
-                    is_heard = false;
-                }
-                // Assignments in the journal must be applied, so a failed heartbeat does not abort the write; the session
-                // ends with its next heartbeat.
-                () = clock.sleep(self.next_heartbeat.since(now)), if is_heard => is_heard = self.heartbeat().await.is_ok(),
-            }
-        }
-    }
-
     async fn receive(&mut self, message: ManagerMessage) -> Result<(), SessionEndReason> {
         let shared = &self.connector.shared;
+        if self.has_missed_assignments {
+            return self.receive_without_journal(message);
+        }
         self.echo = self.echo.map(|_| EchoTimer::new(self.connector.env.clock.instant()));
         match message.kind {
-            Some(FromManager::Assignments(diff)) => self.assign(diff).await?,
-            Some(FromManager::Slice(slice)) => self.receive_slice(&slice).await?,
+            Some(FromManager::Assignments(diff)) => self.assign(diff).await,
+            Some(FromManager::Slice(slice)) => self.receive_slice(&slice).await,
             Some(FromManager::Managers(managers)) => {
                 let managers = codec::managers(&managers);
                 let news = !managers.is_empty() && *shared.managers.borrow() != managers;
@@ -422,14 +404,36 @@ impl<'a> ManagerSession<'a> {
                     let has = |known: &[(_, SocketAddr)]| known.iter().any(|it| it.1 == self.addr);
                     let is_renamed = has(&shared.managers.borrow()) && !has(&managers);
                     shared.managers.send_replace(managers.clone());
-                    self.write(JournalEntry::Managers(managers)).await?;
+                    self.write(JournalEntry::Managers(managers)).await;
                     // This connection may still work, but new connections to the old address fail, and log streams need
                     // one.
                     if is_renamed {
                         return Err(SessionEndReason::ManagerDelisted);
                     }
                 }
+                Ok(())
             }
+            Some(FromManager::Heard(heard)) => {
+                let sent = Instant(Duration::from_millis(heard.sent_ms));
+                shared.record_acked_heartbeat(sent.min(self.connector.env.clock.instant()));
+                Ok(())
+            }
+            _ => self.receive_without_journal(message),
+        }
+    }
+
+    /// Handles a message as far as that is possible without the journal.
+    fn receive_without_journal(&mut self, message: ManagerMessage) -> Result<(), SessionEndReason> {
+        let shared = &self.connector.shared;
+        self.echo = self.echo.map(|_| EchoTimer::new(self.connector.env.clock.instant()));
+        match message.kind {
+            Some(
+                FromManager::Assignments(_) | FromManager::Slice(_) | FromManager::Managers(_),
+            ) => {
+                self.has_missed_assignments = true;
+            }
+            // An acknowledgement renews leases, and so counts only together with the assignments that came before it.
+            Some(FromManager::Heard(_)) => {}
             Some(FromManager::Line(call)) => self.connector.tunnels.accept(self.addr, call),
             Some(FromManager::Logs(request)) => self.logs.request(request),
             Some(FromManager::Usage(request)) => {
@@ -454,10 +458,6 @@ impl<'a> ManagerSession<'a> {
             Some(FromManager::Settled(settled)) => {
                 // A leader of an earlier release sends no index.
                 shared.settled.send_replace(Some(settled.index).filter(|index| *index > 0));
-            }
-            Some(FromManager::Heard(heard)) => {
-                let sent = Instant(Duration::from_millis(heard.sent_ms));
-                shared.record_acked_heartbeat(sent.min(self.connector.env.clock.instant()));
             }
             Some(FromManager::Ack(ack)) => {
                 self.committed = ack.reports.min(self.sent);

@@ -18,6 +18,7 @@ use swarm_domain::node::connectivity::{ConnectivityFailures, ProxyStatus};
 use swarm_domain::node::usage::{DirectoryDiskSpace, ProxyTraffic, Usage};
 use swarm_domain::node::{Description, LocalImages, ReportedAlarm, Role};
 use swarm_domain::task::ContainerStatus;
+use swarm_domain::volume::fault::VolumeFaultReport;
 use swarm_domain::volume::image_volume::ImageVolumes;
 use swarm_domain::volume::{BackupState, ReportedVolume};
 use swarm_domain::{AssignmentSet, NodeId, Position, TaskId, TaskState, TaskStatus};
@@ -103,8 +104,8 @@ pub(super) struct SharedState {
     pub(super) daemon_stop: watch::Sender<DaemonStopProgress>,
     /// Whether a write to the journal has hung for so long that the node sends no heartbeats; written by `session`.
     pub(super) is_disk_hanging: watch::Sender<bool>,
-    /// Whether the disk of the volumes has failed as well; written by `fencing/hung_disk`.
-    pub(super) is_releasing_leases: watch::Sender<bool>,
+    /// Its disks are written by `fencing/disk_probe`, and the rest by `volume/serial`.
+    pub(super) volume_faults: watch::Sender<VolumeFaultReport>,
     /// Number of tasks that are waiting to stop until all nodes have removed them from load balancing. Written by the
     /// task runners.
     pub(super) draining: watch::Sender<usize>,
@@ -224,7 +225,7 @@ impl SharedState {
             committed_suspension: watch::Sender::default(),
             daemon_stop: watch::Sender::default(),
             is_disk_hanging: watch::Sender::default(),
-            is_releasing_leases: watch::Sender::default(),
+            volume_faults: watch::Sender::default(),
             draining: watch::Sender::default(),
             removed: watch::Sender::default(),
             is_duplicate: watch::Sender::default(),

@@ -8,6 +8,7 @@ use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{Config, Secret, ServiceSpec, Task};
 use swarm_runtime::spec;
 
+use super::fencing::writer_stop::WriterStopMode;
 use super::step::DesiredTaskState;
 use crate::fencing::status::{LeaderContact, VolumeLeaseState, VolumeLeases};
 
@@ -74,6 +75,11 @@ impl TaskAssignment {
     pub(super) fn lease_state(&self) -> Option<VolumeLeaseState> {
         let FencingMode::Standby(_) = self.fencing()? else { return None };
         self.written_volumes().filter_map(|it| self.leases.held.get(&it)).map(|it| it.1).max()
+    }
+
+    /// How the leader has asked the task to stop, if it has.
+    pub(super) fn requested_stop(&self) -> Option<WriterStopMode> {
+        self.leases.stops.get(&self.inputs.as_ref()?.task.id).copied()
     }
 
     /// Whether a task on another node may still run in this task's place.

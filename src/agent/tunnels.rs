@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 
 use super::connectivity::tunnel_port;
 use super::csi::CsiPlugins;
+use super::fencing::writer_stop;
 use super::volume::VolumeManager;
 use super::{images, ports};
 
@@ -118,6 +119,12 @@ impl TunnelServer {
             Some(Kind::VolumeAdoption(options)) => self.volumes.adopt(options, tunnel).await,
             Some(Kind::VolumeSupersession(options)) => {
                 self.volumes.supersede(options, tunnel).await
+            }
+            Some(Kind::WriterStop(request)) => {
+                let VolumeManager { env, shared, .. } = &self.volumes;
+                writer_stop::begin(shared, &request, env.clock.now()).await;
+                tunnel.to.send(Bytes::new()).await?;
+                tunnel.to.end().await
             }
             None => Err(TunnelError::Refused(
                 "this node runs an older release of swarm, which cannot do this: upgrade it first"

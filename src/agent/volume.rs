@@ -34,6 +34,7 @@ pub(super) mod restore_test;
 mod route;
 mod schedule;
 mod scratch;
+pub(super) mod serial;
 mod shell;
 mod side_files;
 mod snapshot;
@@ -173,11 +174,23 @@ impl VolumeManager {
             let text = format!("its copy of volume {} is {}", wanted.volume, marker.kind.as_str());
             return Err(TunnelError::Refused(text));
         }
+        let checked = serial::check(
+            &self.shared,
+            &self.scope,
+            &wanted.volume,
+            tree.root.clone(),
+            wanted.serial,
+        );
+        checked.await.map_err(TunnelError::Refused)?;
         tunnel.to.send(Bytes::new()).await?;
+        let next_serial = wanted.next_serial;
         let clock = Arc::clone(&self.env.clock);
         let cache = wanted.staged.then(|| self.digest_cache(&wanted.volume));
-        let work = |hasher, frames, out: &_| {
-            VolumeCopySource::new(tree, hasher, clock).with_cache(cache).run(frames, out)
+        let work = move |hasher, frames, out: &_| {
+            VolumeCopySource::new(tree, hasher, clock)
+                .with_cache(cache)
+                .with_serial(next_serial)
+                .run(frames, out)
         };
         let route = self.route_to_target(tunnel, &wanted.peer).await?;
         self.serve(&wanted.volume, route, work).await

@@ -151,7 +151,9 @@ impl TaskRunnerSupervisor {
 
     /// Passes the node's volume leases on to the runners, and wakes those that they concern.
     fn update_leases(&self, leases: &Arc<VolumeLeases>) {
-        let effect = |it: &TaskAssignment| (it.fencing(), it.lease_state(), it.may_be_duplicate());
+        let effect = |it: &TaskAssignment| {
+            (it.fencing(), it.lease_state(), it.may_be_duplicate(), it.requested_stop())
+        };
         for running in self.runners.values() {
             running.wanted.send_if_modified(|wanted| {
                 let before = effect(wanted);

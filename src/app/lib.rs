@@ -236,6 +236,13 @@ impl App {
         Ok(RequestStateSnapshot { store, view, freshness })
     }
 
+    /// The present time on the clock that dates the state. On a leader whose own clock has jumped ahead, that is the earlier one.
+    #[must_use]
+    pub fn cluster_time(&self) -> swarm_domain::Timestamp {
+        let lag = self.store.borrow().as_ref().map(Store::clock_lag).unwrap_or_default();
+        self.env.clock.now().before(lag)
+    }
+
     /// Reads a linearizable snapshot of the cluster state, which includes everything that was committed before the
     /// request. Changes must be computed from such a snapshot.
     pub async fn read_to_change(&self) -> Result<RequestStateSnapshot, Error> {

@@ -20,7 +20,7 @@ use self::budget::{BlockingDisruptionBudget, DisruptionBudgetWaitDeadline};
 use super::command_context::CommandContext;
 use super::os::{self, MonotonicInstant};
 use super::tasks::ServiceAndNodeNameCache;
-use super::volume;
+use super::volume::{self, drain::PendingHandover};
 
 /// The interval at which the tasks of a node are polled while waiting for the node to drain.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -132,23 +132,36 @@ impl DrainFlags {
                 return Ok(ctx.out.note(drain::down_message(name))?);
             }
             let left = remaining_tasks(ctx, &mut names, &found.id).await?;
-            if left.tasks.is_empty() {
+            let (line, stuck) = if !left.tasks.is_empty() {
+                let (tasks, budgets) = (count(&left.tasks), left.budget_notes());
+                let list = abbreviated_list(&left.tasks);
+                (format!("{name}: {tasks} left: {list}{budgets}"), left.stuck_message(name))
+            } else if let Some(PendingHandover { volume, obstacle }) =
+                volume::drain::pending_handover(ctx, &found.id).await?
+            {
+                let stuck = |it| {
+                    format!(
+                        "the volume {volume} is still on {name}, and its services are stopped: {it}; see `swarm status`"
+                    )
+                };
+                (format!("{name}: handing over the volume {volume}"), obstacle.map(stuck))
+            } else {
                 let nodes = ctx.client.list_nodes(&FilterArgs::default()).await?;
                 return Ok(ctx.out.note(drained_message(&found, &nodes))?);
-            }
-            let (tasks, budgets) = (count(&left.tasks), left.budget_notes());
-            let line = format!("{name}: {tasks} left: {}{budgets}", abbreviated_list(&left.tasks));
+            };
             if line != said {
                 ctx.out.note(&line)?;
                 said = line;
             }
             let since = *stuck_since.get_or_insert_with(MonotonicInstant::now);
-            match left.stuck_message(name) {
+            match stuck {
                 None => stuck_since = None,
                 Some(message) if since.elapsed() >= STUCK_TIMEOUT => bail!("{message}"),
                 Some(_) => {}
             }
             if self.timeout.is_some_and(|limit| begin.elapsed() >= limit.duration()) {
+                let (tasks, budgets) = (count(&left.tasks), left.budget_notes());
+                let tasks = if left.tasks.is_empty() { "a volume".to_owned() } else { tasks };
                 bail!(
                     "timed out: {name} still has {tasks}{budgets}; the drain continues, see \
                      `swarm node ps {name}`"

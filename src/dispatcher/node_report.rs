@@ -8,12 +8,14 @@ use swarm_domain::cluster::ClusterRestore;
 use swarm_domain::network::nat;
 use swarm_domain::node::Description;
 use swarm_domain::node::connectivity::ConnectivityFailures;
+use swarm_domain::node::degradation::DegradationKind;
 use swarm_domain::node::device::MAX_NODE_DEVICES;
 use swarm_domain::node::outage::SilentNodeProbe;
 use swarm_domain::volume::MAX_VOLUMES;
+use swarm_domain::volume::fault::VolumeFaultReport;
 use swarm_domain::volume::lease::VolumeLeaseReport;
 use swarm_domain::volume::lineage::VolumeLineage;
-use swarm_domain::{Format, Node, NodeId};
+use swarm_domain::{Format, Node, NodeId, Timestamp};
 use swarm_state::Change;
 use tonic::Status;
 
@@ -77,6 +79,13 @@ impl NodeReport {
             reported.volumes = stored.map(|it| it.volumes.clone()).unwrap_or_default();
             reported.volumes_after_restore = stored.and_then(|it| it.volumes_after_restore);
         }
+        self
+    }
+
+    /// Dates the faults of the node's disks.
+    pub(super) fn with_fault_times(mut self, known: Option<&Node>, now: Timestamp) -> Self {
+        let stored = known.and_then(|node| node.description.as_ref());
+        self.description.volume_faults.date(stored.map(|it| &it.volume_faults), now);
         self
     }
 
@@ -191,6 +200,12 @@ fn omit_newer_volume_fields(known: &mut Description, format: Format) {
 }
 
 fn omit_newer_fencing_fields(known: &mut Description, format: Format) {
+    if !format.has(Format::VOLUME_FAULTS) {
+        known.volume_faults = VolumeFaultReport::default();
+        if known.degraded_kind == Some(DegradationKind::ShuttingDown) {
+            known.degraded_kind = Some(DegradationKind::Unusable);
+        }
+    }
     if !format.has(Format::LEASE_WATCHDOG) {
         known.volume_leases.has_watchdog = false;
         known.volume_leases.suspended_at = None;
@@ -227,6 +242,7 @@ pub(super) fn parse_description(json: &[u8]) -> Result<Description, Status> {
     description.unusable_networks.values_mut().for_each(|it| sanitize(it, MAX_TEXT_BYTES));
     description.volumes.retain(|it| is_clean(&it.name));
     description.volumes.truncate(MAX_VOLUMES);
+    description.volume_faults.disks.retain(|name, _| is_clean(name));
     description.devices.retain(|it| is_clean(&it.kind) && is_clean(&it.name));
     description.devices.truncate(MAX_NODE_DEVICES);
     description.local_images.retain(|name, image| is_clean(name) && is_clean(&image.id));

@@ -256,7 +256,8 @@ impl AgentSession {
             return Err(Status::invalid_argument("an agent must advertise its address"));
         };
         let told = NodeReport::new(description, addr, self.from, known)
-            .with_volume_list(known, view.last_restore());
+            .with_volume_list(known, view.last_restore())
+            .with_fault_times(known, self.shared.env.clock.now());
         Ok(self.reported.insert(told).change(known, self.peer.node, view.format()))
     }
 

@@ -55,6 +55,10 @@ pub struct TransferRequest {
     pub images: Vec<(String, Option<RegistryAuth>)>,
     /// If set, the target writes into a staging directory and keeps its standby version of this time intact.
     pub staged_beside: Option<Timestamp>,
+    /// The serial of the volume's standby copy. The source refuses if it has a lower one.
+    pub serial: u64,
+    /// The serial that the source stores once it has sent a consistent state; 0 for none.
+    pub next_serial: u64,
 }
 
 /// Whether a volume's containers keep running, are paused or have stopped during one incremental copy pass of a transfer.
@@ -213,7 +217,9 @@ impl NodeTunnels {
         }
         let id = |node: &NodeId| node.encode();
         let staged = staged_beside.is_some();
-        let wanted = VolumeSource { volume: volume.clone(), peer: id(to), staged };
+        let TransferRequest { serial, next_serial, .. } = *transfer_request;
+        let wanted =
+            VolumeSource { volume: volume.clone(), peer: id(to), staged, serial, next_serial };
         let kind = Some(Request::VolumeSource(wanted));
         let source = self.open(*from, TunnelRequest { kind }).await?;
         let wanted = VolumeTarget {

@@ -29,6 +29,7 @@ use super::container::resources::Resources;
 use super::container::{is_false, null_default};
 use super::network::tunnel::TunnelEndpoint;
 use super::volume::ReportedVolume;
+use super::volume::fault::VolumeFaultReport;
 use super::volume::image_volume::ImageVolumes;
 use super::volume::lease::VolumeLeaseReport;
 use super::{Extra, Labels, Meta, NodeId, RaftId, Revision, Timestamp};
@@ -290,6 +291,9 @@ pub struct Description {
     /// How the node fences the writers of its volumes, and which of its standby copies may take over.
     #[serde(rename = "VolumeLeases", skip_serializing_if = "VolumeLeaseReport::is_empty")]
     pub volume_leases: VolumeLeaseReport,
+    /// What keeps the node's volumes from being used.
+    #[serde(rename = "VolumeFaults", skip_serializing_if = "VolumeFaultReport::is_empty")]
+    pub volume_faults: VolumeFaultReport,
 }
 
 /// An alarm that a node reports to the managers.
@@ -324,6 +328,7 @@ impl Description {
             image_prefetches: None,
             mounted_cluster_volumes: MountedClusterVolumes::new(),
             volume_leases: VolumeLeaseReport::default(),
+            volume_faults: VolumeFaultReport::default(),
             ..self.clone()
         }
     }

@@ -5,6 +5,7 @@ pub mod copy;
 pub mod data_set;
 pub mod database;
 pub mod failover;
+pub mod fault;
 pub mod host_path;
 pub mod image_mount;
 pub mod image_volume;

@@ -9,6 +9,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::text::shell;
 use swarm_domain::volume::claim::VolumeExistenceCertainty;
 use swarm_domain::volume::copy::InactiveVolumeCopyKind;
+use swarm_domain::volume::fault::{DiskFault, VolumeFault};
 use swarm_domain::volume::{VolumeNodeUnavailableReason, volume_name};
 use swarm_domain::{Node, NodeId, Service, ServiceSpec, Task, TaskState, Timestamp, VolumeClaim};
 use swarm_state::State;
@@ -114,6 +115,9 @@ fn problem(
             Some((AlarmName::DataBlocked, lineage::advice(data, uncertainty)))
         }
         (Some(VolumePlacementError::Missing(copy)), _) => Some(missing(data, spec, copy)),
+        (Some(VolumePlacementError::Fault(copy, fault)), _) => {
+            Some(faulty(data, spec, copy, *fault))
+        }
         (_, Some((copy, kind))) => Some(contradicted(data, spec, copy, kind)),
         (Some(VolumePlacementError::Split(one, other)), _) => Some(
             own_and_shared(data, spec, one, other).unwrap_or_else(|| split(data, spec, one, other)),
@@ -210,8 +214,11 @@ fn node_away(
             with_others(format!("let {host} join again")),
         ),
         VolumeNodeUnavailableReason::Drained | VolumeNodeUnavailableReason::Paused => {
+            let is_drained = away == VolumeNodeUnavailableReason::Drained;
+            let outlook = FailoverOutlook::of(data.state, copy).filter(|_| is_drained);
             let ways = format!(
-                "`swarm node update --availability active {}`; or `swarm volume move {} NODE`",
+                "{}`swarm node update --availability active {}`; or `swarm volume move {} NODE`",
+                outlook.map(|it| it.before_remedies()).unwrap_or_default(),
                 data.node_reference(copy),
                 data.title(copy)
             );
@@ -219,6 +226,33 @@ fn node_away(
         }
     };
     (name, format!("its volume {volume} is on {host}, which {state}: {ways}"))
+}
+
+fn faulty(
+    data: VolumeOwnershipLookup<'_>,
+    spec: &ServiceSpec,
+    copy: &CurrentVolumeCopy,
+    fault: VolumeFault,
+) -> VolumeProblem {
+    let (host, volume) = (data.host(copy), copy.volume());
+    let outlook = FailoverOutlook::of(data.state, copy).map(|it| it.before_remedies());
+    let first = match fault {
+        VolumeFault::Disk(DiskFault::Full) => format!("free up space on {host}"),
+        VolumeFault::Disk(DiskFault::Hung | DiskFault::Failing) => {
+            format!("repair the disk of {host}")
+        }
+        VolumeFault::RolledBack => format!(
+            "if {host} was put back to a snapshot on purpose, continue with its data: `swarm \
+             volume use {}`",
+            data.title(copy)
+        ),
+    };
+    let others = recovery::as_alternatives(&recovery::of_unavailable(data, spec, copy));
+    let outlook = outlook.unwrap_or_default();
+    (
+        AlarmName::DataBlocked,
+        format!("its volume {volume} on {host} {fault}: {outlook}{first}{others}"),
+    )
 }
 
 fn missing(

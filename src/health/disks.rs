@@ -2,14 +2,13 @@
 //! and volumes.
 
 use swarm_domain::collections::DynSort as _;
+use swarm_domain::node::usage::DISK_FULL_THRESHOLD;
 
 use super::alarm::AlarmName;
 use super::facts::{DataDiskFreeSpace, LocalNodeStatus};
 
 /// The free space in bytes below which the `disk-low` alarm is raised.
 const DISK_LOW_THRESHOLD: u64 = 512 << 20;
-/// The free space in bytes below which a disk counts as full. The Raft log also stops accepting writes at this point.
-pub(super) const DISK_FULL_THRESHOLD: u64 = 64 << 20;
 /// The numbers of free inodes below which a disk counts as almost full, and as full.
 const INODES_LOW_THRESHOLD: u64 = 8192;
 pub(super) const INODES_FULL_THRESHOLD: u64 = 256;

@@ -23,11 +23,12 @@ pub(super) fn alarms(state: &State, now: Timestamp) -> Vec<Alarm> {
 }
 
 fn unready(state: &State, group: &FailoverGroup<'_>, now: Timestamp) -> Option<Alarm> {
-    // The alarm `data-away` covers a lost node.
-    if group.is_lost() || group.is_in_transition() {
+    // The alarms about data cover a service that waits for its volume.
+    let is_waiting = group.handover_cause().is_some() && group.writing_tasks().next().is_none();
+    if group.is_lost() || is_waiting || group.is_in_transition() || group.is_initializing(now) {
         return None;
     }
-    let obstacle = group.plan(now).err().filter(|it| *it != FailoverObstacle::NotRequested)?;
+    let obstacle = group.readiness(now).err().filter(|it| *it != FailoverObstacle::NotRequested)?;
     let first = group.copies().iter().min_by_key(|it| it.volume())?;
     let text = format!("the volume would not fail over now: {obstacle}{}", last_error(group));
     Some(Alarm {
@@ -38,18 +39,24 @@ fn unready(state: &State, group: &FailoverGroup<'_>, now: Timestamp) -> Option<A
 }
 
 fn failed_over(claim: &VolumeClaim, now: Timestamp) -> Option<Alarm> {
-    let record = claim.last_failover.as_ref().filter(|_| !claim.detached)?;
+    let record = claim.last_failover.as_ref().filter(|it| !claim.detached && !it.is_lossless())?;
+    let breakdown = match record.copy_age_seconds() {
+        age if age < record.missing_seconds() => format!(
+            " ({age}s until the node was found to be down, and the rest until it had certainly \
+             stopped writing)"
+        ),
+        _ => String::new(),
+    };
     (now.since(record.at) < FAILED_OVER_ALARM_DURATION).then(|| Alarm {
         name: AlarmName::FailedOver,
         subject: format!("{}/{}", claim.host, claim.volume),
         text: format!(
             "the volume failed over from {0} to its standby copy of {1}: up to {2}s of writes are \
-             missing ({3}s until the node was found to be down, and the rest until it had \
-             certainly stopped writing), which remain in the superseded copy on {0}",
+             missing{3}, which remain in the superseded copy on {0}",
             record.from_host,
             record.copied.brief(),
             record.missing_seconds(),
-            record.copy_age_seconds()
+            breakdown
         ),
     })
 }
@@ -70,14 +77,21 @@ impl FailoverOutlook {
         let text = match &plan {
             Err(FailoverObstacle::NotRequested) => return None,
             Err(obstacle) => format!("it does not fail over, because {obstacle}"),
-            Ok(plan) => format!(
-                "it fails over to {} at {}, when the old task has certainly stopped, and loses up \
-                 to {}s of writes{}",
-                state.node(plan.to).map(|it| it.title()).unwrap_or_default(),
-                plan.not_before.brief(),
-                plan.missing_seconds(),
-                last_error(&group)
-            ),
+            Ok(plan) => {
+                let to = state.node(plan.to).map(|it| it.title()).unwrap_or_default();
+                let when = match plan.not_before {
+                    _ if plan.is_lossless => "with all its writes".to_owned(),
+                    Some(at) => format!(
+                        "at {}, when the old task has certainly stopped, and loses up to {}s of writes",
+                        at.max(plan.lost_at).brief(),
+                        plan.missing_seconds()
+                    ),
+                    None => {
+                        "once the old task has stopped and the standby copy is ready".to_owned()
+                    }
+                };
+                format!("it fails over to {to} {when}{}", last_error(&group))
+            }
         };
         Some(Self { is_planned: plan.is_ok(), text })
     }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::disks::{DISK_FULL_THRESHOLD, INODES_FULL_THRESHOLD};
+use swarm_domain::node::usage::DISK_FULL_THRESHOLD;
+
+use super::disks::INODES_FULL_THRESHOLD;
 
 /// The available memory, with free swap, below which the kernel is about to kill processes.
 const MIN_MEMORY_BYTES: u64 = 64 << 20;

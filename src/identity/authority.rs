@@ -71,7 +71,7 @@ fn root_params(cluster: ClusterId, now: Timestamp) -> Result<CertificateParams, 
     params.distinguished_name.push(DnType::OrganizationName, cluster.to_string());
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params.not_before = date(earlier(now, CLOCK_SKEW_ALLOWANCE))?;
+    params.not_before = date(now.before(CLOCK_SKEW_ALLOWANCE))?;
     params.not_after = date(now.after(ROOT_VALIDITY))?;
     Ok(params)
 }
@@ -176,7 +176,7 @@ pub fn sign(
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;
-    params.not_before = date(earlier(now, CLOCK_SKEW_ALLOWANCE))?;
+    params.not_before = date(now.before(CLOCK_SKEW_ALLOWANCE))?;
     params.not_after = date(now.after(validity.max(MIN_VALIDITY)))?;
     let mut csr = request.csr;
     csr.params = params;
@@ -242,10 +242,6 @@ pub fn digest(root_pem: &str) -> Result<[u8; 32], IdentityError> {
     let der = CertificateDer::from_pem_slice(root_pem.as_bytes())
         .map_err(|error| IdentityError::Authority(format!("no PEM certificate: {error}")))?;
     Ok(crypto::digest(&der))
-}
-
-pub(super) fn earlier(now: Timestamp, by: Duration) -> Timestamp {
-    Timestamp(now.0.saturating_sub(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
 }
 
 pub(super) fn date(at: Timestamp) -> Result<OffsetDateTime, IdentityError> {

@@ -20,9 +20,7 @@ use swarm_env::crypto::tls_provider;
 
 use super::IdentityError;
 use super::any_certificate::AnyCertVerifier;
-use super::authority::{
-    CLOCK_SKEW_ALLOWANCE, ROOT_VALIDITY, certificates, date, earlier, failed, issuer,
-};
+use super::authority::{CLOCK_SKEW_ALLOWANCE, ROOT_VALIDITY, certificates, date, failed, issuer};
 use super::tls::{ServerTls, roots, time};
 
 /// Validity of a manager's server certificate; managers replace it long before it expires.
@@ -50,7 +48,7 @@ pub fn client_root(
     params.distinguished_name.push(DnType::OrganizationName, cluster.to_string());
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params.not_before = date(earlier(now, CLOCK_SKEW_ALLOWANCE))?;
+    params.not_before = date(now.before(CLOCK_SKEW_ALLOWANCE))?;
     params.not_after = date(now.after(ROOT_VALIDITY))?;
     let root = params.self_signed(&key).map_err(|error| failed(&error))?;
     let key_pem = Sensitive::new(key.serialize_pem().as_bytes());
@@ -89,7 +87,7 @@ fn sign(
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
-    params.not_before = date(earlier(now, CLOCK_SKEW_ALLOWANCE))?;
+    params.not_before = date(now.before(CLOCK_SKEW_ALLOWANCE))?;
     params.not_after = date(until)?;
     let signed = params.signed_by(&key, &issuer(root)?).map_err(|error| failed(&error))?;
     Ok(ClientCertificate {

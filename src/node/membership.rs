@@ -431,11 +431,12 @@ impl NodeHandle {
     pub async fn stop(&self, host: ShutdownKind) {
         let running = self.inner.running.lock().await.take();
         if let Some(mut running) = running {
-            // This needs a commit, and so perhaps this node's own manager.
-            if let Some(worker) =
-                running.worker.as_ref().filter(|_| host == ShutdownKind::DaemonOnly)
-            {
-                worker.agent().prepare_daemon_stop().await;
+            // This needs commits, and so perhaps this node's own manager.
+            if let Some(worker) = &running.worker {
+                worker.prepare_stop(host).await;
+            }
+            if host == ShutdownKind::WholeHost {
+                self.await_failovers(running.record.node).await;
             }
             self.stop_manager(&mut running).await;
             if let Some(worker) = running.worker.take() {
@@ -445,6 +446,9 @@ impl NodeHandle {
         }
         let locked = self.inner.locked.lock().await.take();
         if let Some(locked) = locked {
+            if host == ShutdownKind::WholeHost {
+                locked.worker.prepare_stop(host).await;
+            }
             locked.worker.shut_down(host).await;
             locked.scope.cancel();
         }

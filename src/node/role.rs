@@ -163,6 +163,21 @@ impl NodeHandle {
         }
     }
 
+    /// Keeps the manager of a host that shuts down in the quorum while a volume with failover needs it.
+    pub(super) async fn await_failovers(&self, node: swarm_domain::NodeId) {
+        const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+        let Some(store) = self.inner.store.borrow().clone() else { return };
+        let (mut views, mut leadership) = (store.watch(), store.leadership());
+        tokio::select! {
+            biased;
+            () = async { drop(views.wait_for(|it| !it.is_needed_for_failover(node)).await) } => {}
+            () = async { drop(leadership.wait_for(|it| it.leader.is_none()).await) } => {}
+            () = self.inner.env.clock.sleep(TIMEOUT) => {
+                tracing::warn!("a volume with failover still depends on this host, which is shutting down");
+            }
+        }
+    }
+
     /// Removes a former manager's data. The membership record is updated first: if it still named a Raft ID whose log is
     /// gone, the next start would run a manager that belongs to no Raft group.
     pub(super) fn discard_manager_state(

@@ -204,6 +204,14 @@ impl RunningWorker {
         self.agent.unpause_containers().await;
     }
 
+    /// Settles with the managers what becomes of the at-most-once tasks when the daemon exits.
+    pub(super) async fn prepare_stop(&self, host: ShutdownKind) {
+        match host {
+            ShutdownKind::DaemonOnly => self.agent.prepare_daemon_stop().await,
+            ShutdownKind::WholeHost => self.agent.hand_over_volumes().await,
+        }
+    }
+
     /// Stops the async tasks when the daemon exits. If the host is shutting down, the managers are notified first.
     pub(super) async fn shut_down(self, host: ShutdownKind) {
         if host == ShutdownKind::WholeHost {

@@ -3,6 +3,8 @@
 //! The new state is built from the previous one: a service is computed again only if its endpoints
 //! have changed, so that a change of one task among ten thousand costs little.
 
+mod removed_tasks;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use swarm_domain::node::assignment::OverlayPeer;
 use swarm_domain::service::Protocol;
 use swarm_domain::{AssignmentSet, Network, NetworkId, NodeId, ServiceId, Table, TaskId};
 
+pub(super) use self::removed_tasks::RemovedTask;
 use super::difference::differences;
 use super::plan::{DesiredWireGuardTunnel, inner_port, tunnel};
 use super::policy::{self, NetworkPolicyInputs};
@@ -21,10 +24,6 @@ use super::port_proxy::PortProxyListenPorts;
 use super::published::{self, HostPort, PortDestination, PublishedPorts, ReverseProxyPorts};
 use super::rules::{self, RulesetFragment, RulesetFragmentKey, RulesetFragments};
 use super::service::OverlayService;
-
-/// The maximum number of IP addresses of removed tasks that are remembered, so that clients that still send to them get a
-/// TCP reset.
-const MAX_REMOVED_ADDRESSES: usize = 500;
 
 /// The desired state of one overlay network on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,8 +121,8 @@ pub(super) struct DesiredNetworkState {
     pub(super) services: Services,
     /// The number of tasks on other nodes.
     pub(super) neighbours: usize,
-    /// The addresses of removed tasks that have not been reassigned since, the newest last.
-    pub(super) gone: Vec<Ipv4Addr>,
+    /// The removed tasks whose addresses have not been reassigned since, the newest last.
+    pub(super) gone: Vec<RemovedTask>,
     /// The inputs of the network policy, apart from the services.
     pub(super) policy_context: Arc<NetworkPolicyInputs>,
     /// The parts of the nftables ruleset that implement the node's desired network configuration.
@@ -186,7 +185,7 @@ impl DesiredNetworkState {
             changed.iter().map(|it| neighbours(it.after)).sum(),
         ];
         next.neighbours = self.neighbours + after - before;
-        next.gone = self.next_removed_addresses(&next, &changed);
+        next.gone = self.next_removed_tasks(&next, &changed);
         next.published = self.next_published_ports(&next, &changed, local);
         next.fragments = self.next_fragments(&next, &changed);
         let key = RulesetFragmentKey::ServiceTraffic;
@@ -279,23 +278,6 @@ impl DesiredNetworkState {
             && changed.all(|key| {
                 published::opened(before.get(key)) == published::opened(set.endpoints.get(key))
             })
-    }
-
-    /// Returns the addresses of removed tasks that have not been reassigned to other tasks or nodes.
-    fn next_removed_addresses(&self, next: &Self, changed: &[ServiceChange<'_>]) -> Vec<Ipv4Addr> {
-        let (ended, added): (Vec<_>, Vec<_>) = changed.iter().map(ServiceChange::tasks).unzip();
-        let added: BTreeSet<Ipv4Addr> = added.into_iter().flatten().collect();
-        let gone = self.gone.iter().copied().chain(ended.into_iter().flatten());
-        let mut gone: Vec<_> = gone.filter(|addr| !added.contains(addr)).collect();
-        if !gone.is_empty() && next.segments != self.segments {
-            let gateways =
-                |it: &DesiredOverlayNetwork| it.gateways.values().copied().collect::<Vec<_>>();
-            let gateways: BTreeSet<_> = next.segments.values().flat_map(gateways).collect();
-            let is_ours = |addr| next.segments.values().any(|it| it.contains(addr));
-            gone.retain(|addr| !gateways.contains(addr) && is_ours(*addr));
-        }
-        gone.drain(..gone.len().saturating_sub(MAX_REMOVED_ADDRESSES));
-        gone
     }
 
     /// Returns the published ports of the next desired network state, except those on which other programs of the host
@@ -392,15 +374,15 @@ impl DesiredNetworkState {
         if self.gone != next.gone {
             // The later list continues the earlier one, without some of its addresses.
             let mut after = next.gone.iter().peekable();
-            let dropped = self.gone.iter().filter(|addr| after.next_if_eq(addr).is_none());
-            dropped.for_each(|addr| put(RulesetFragmentKey::RemovedTask(*addr), None));
-            let ipv6 = |addr| next.segments.values().find_map(|it| it.ipv6_of(addr));
-            after.for_each(|addr| {
+            let dropped = self.gone.iter().filter(|task| after.next_if_eq(task).is_none());
+            dropped.for_each(|task| put(RulesetFragmentKey::RemovedTask(task.addr), None));
+            for task in after {
+                let ipv6 = next.segments.values().find_map(|it| it.ipv6_of(task.addr));
                 put(
-                    RulesetFragmentKey::RemovedTask(*addr),
-                    Some(rules::removed_task(*addr, ipv6(*addr))),
+                    RulesetFragmentKey::RemovedTask(task.addr),
+                    Some(rules::removed_task(*task, ipv6)),
                 );
-            });
+            }
         }
         policy::update_fragments(&mut fragments, self, next, changed);
         fragments

@@ -368,6 +368,7 @@ fn assign_task_volumes(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, memb
             data_set: copy.data_set()?,
             must_exist,
             lineage: pass.data().lineage(&copy),
+            serial: copy.serial(),
         })
     };
     let volumes: Vec<_> =

@@ -53,7 +53,9 @@ pub(super) fn is_stuck(pass: &PlanningPass<'_>, task: &Task) -> bool {
     let Some(id) = task.node.filter(|_| matches!(task.slot, Slot::Number(_))) else { return false };
     let is_stuck = match pass.nodes.summary(id).and_then(|it| it.degradation) {
         Some(DegradationKind::NoEngine) => true,
-        Some(DegradationKind::Unusable) => task.status.state < TaskState::Starting,
+        Some(DegradationKind::ShuttingDown | DegradationKind::Unusable) => {
+            task.status.state < TaskState::Starting
+        }
         Some(DegradationKind::Shortage) | None => false,
     };
     is_stuck && pass.nodes.is_reachable(id)

@@ -47,6 +47,14 @@ pub(super) fn is_lost(pass: &PlanningPass<'_>, task: &Task) -> bool {
     node.is_some_and(|it| it.reachability == Reachability::Unreachable)
 }
 
+/// Whether a task serves clients, as far as the managers can tell. The last status of a task on a lost host says nothing.
+pub(super) fn works(pass: &PlanningPass<'_>, task: &Task) -> bool {
+    let silent = pass.reached_silent_nodes();
+    task.status.serves()
+        && (!is_lost(pass, task) || silent.runs(task))
+        && !silent.is_cut_off(pass.view, task)
+}
+
 /// The node of a task, if it is silent and no admin has given it up by draining it.
 fn silent_node(pass: &PlanningPass<'_>, task: &Task) -> Option<Arc<Node>> {
     let node = pass.nodes.get(task.node.filter(|_| is_lost(pass, task))?)?;

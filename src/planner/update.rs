@@ -25,6 +25,7 @@ use swarm_domain::service::update_cause::{
     ROLLBACK_COMPLETED_MESSAGE, RollbackOrigin, UpdateCause,
 };
 use swarm_domain::service::{UpdateState, UpdateStatus};
+use swarm_domain::task::Slot;
 use swarm_domain::{Task, TaskState, Timestamp};
 
 use self::failure_action::apply_failure_action;
@@ -32,7 +33,7 @@ pub(super) use self::failure_action::{Failure, check_references_exist};
 use super::data::update_started_message;
 use super::degraded::waits_for_repair;
 use super::fallback::is_fallback_task;
-use super::node_loss;
+use super::node_loss::{self, works};
 use super::pass::PlanningPass;
 use super::prefetch::{SlotPrefetchState, prefetch_state};
 use super::restart::{has_stopping_task, initial_desired_state, next_attempt_time};
@@ -323,15 +324,19 @@ fn is_busy_from_earlier_update(
 /// accept no new tasks, since stopping them frees nothing useful.
 fn precedence(pass: &PlanningPass<'_>, plan: &ServicePlan, slot: &SlotUpdateState) -> u8 {
     let old = || slot.old.iter().map(|it| &*plan.members[*it].task);
-    let is_cut_off = |task| pass.reached_silent_nodes().is_cut_off(pass.view, task);
-    if old().any(|task| task.status.serves() && !is_cut_off(task)) {
+    if old().any(|task| works(pass, task)) {
         let is_open =
             |id| pass.nodes.get(id).is_some_and(|node| node.takes_tasks_without_shortage());
         return if old().filter_map(|task| task.node).all(is_open) { 1 } else { 2 };
     }
     let is_stuck = old().any(|task| task.node.is_none())
         && !has_stopping_task(pass, plan.members[slot.members.clone()].iter());
-    if is_stuck { 2 } else { 0 }
+    // Nothing can replace the task of a global service on a lost host, or one that has its data there.
+    let is_tied = old().any(|task| {
+        node_loss::is_lost(pass, task)
+            && (matches!(slot.slot, Slot::Node(_)) || !task.volumes.is_empty())
+    });
+    if is_stuck || is_tied { 2 } else { 0 }
 }
 
 /// Whether an update may create another new task for a replica (slot). If a new task has failed while the old one keeps

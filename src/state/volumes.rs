@@ -5,6 +5,7 @@
 
 pub mod copies;
 pub mod failover;
+mod faults;
 pub mod group;
 pub mod lineage;
 pub mod placement;

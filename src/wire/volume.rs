@@ -47,8 +47,9 @@ impl From<&VolumeClaim> for types::Claim {
                 host: it.host.clone(),
                 engine: it.engine.clone(),
                 for_failover: it.is_for_failover,
-                after_shutdown: it.after_shutdown.unwrap_or_default().0,
+                after_stop: it.after_stop.unwrap_or_default().0,
                 withdrawn: it.is_withdrawn,
+                serial: it.serial,
             }),
             switch: it.switch.as_ref().map(|it| types::VolumeSwitch {
                 from: it.from.encode(),
@@ -131,8 +132,9 @@ fn standby(it: types::VolumeStandby) -> Result<StandbyCopy, DecodeError> {
         host: it.host,
         engine: it.engine,
         is_for_failover: it.for_failover,
-        after_shutdown: (it.after_shutdown > 0).then_some(Timestamp(it.after_shutdown)),
+        after_stop: (it.after_stop > 0).then_some(Timestamp(it.after_stop)),
         is_withdrawn: it.withdrawn,
+        serial: it.serial,
     })
 }
 
@@ -227,6 +229,7 @@ impl From<&TaskVolume> for types::TaskVolume {
             data_set: it.data_set.to_string(),
             must_exist: it.must_exist,
             lineage: it.lineage.clone().into(),
+            serial: it.serial,
         }
     }
 }
@@ -237,6 +240,12 @@ impl TryFrom<types::TaskVolume> for TaskVolume {
     fn try_from(it: types::TaskVolume) -> Result<Self, DecodeError> {
         let data_set =
             it.data_set.parse().map_err(|text: String| invalid_field("data_set", text))?;
-        Ok(Self { name: it.name, data_set, must_exist: it.must_exist, lineage: it.lineage.into() })
+        Ok(Self {
+            name: it.name,
+            data_set,
+            must_exist: it.must_exist,
+            lineage: it.lineage.into(),
+            serial: it.serial,
+        })
     }
 }

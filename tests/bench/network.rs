@@ -142,6 +142,7 @@ impl ClusterSize {
                 stack: None,
                 hostname_pattern: None,
                 is_secondary: false,
+                is_at_most_once: false,
                 traffic: None,
                 rules: Vec::new(),
             })));

@@ -68,6 +68,7 @@ fn set(tasks: u16) -> Arc<AssignmentSet> {
         stack: None,
         hostname_pattern: None,
         is_secondary: false,
+        is_at_most_once: false,
         traffic: None,
         rules: Vec::new(),
     })));

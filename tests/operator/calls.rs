@@ -155,6 +155,8 @@ impl Operator {
             Command::Partition(host) => cluster.partition(*host),
             Command::CutOffFromManagers(host) => cluster.cut_off_from_managers(*host),
             Command::Shortage(host) => cluster.begin_shortage(*host).await,
+            Command::DiskFault(host, fault) => cluster.break_disk(*host, *fault),
+            Command::Shutdown(host) => cluster.shut_down(*host).await,
             Command::EnableLeases => cluster.world().has_leases = true,
             Command::BackUpCluster => cluster.back_up(),
             Command::RestoreCluster => cluster.restore(),

@@ -100,7 +100,7 @@ pub(super) struct TestCluster {
     /// A restore replaces it.
     store: Mutex<Store>,
     world: Arc<Mutex<World>>,
-    changed: Arc<Notify>,
+    pub(super) changed: Arc<Notify>,
     leader: Mutex<Option<Leader>>,
 }
 
@@ -181,7 +181,7 @@ impl TestCluster {
         claims.chain(tasks).chain(volumes).collect()
     }
 
-    fn is_on(&self, host: usize) -> bool {
+    pub(super) fn is_on(&self, host: usize) -> bool {
         self.world().hosts[host].off_since.is_none()
     }
 
@@ -279,6 +279,7 @@ impl TestCluster {
     }
 
     pub(super) fn switch_on(&self, host: usize) {
+        self.repair(host);
         if self.world().hosts[host].off_since.take().is_some() {
             self.world().hosts[host].is_report_due = true;
             let session = self.connect(&self.app(), host);

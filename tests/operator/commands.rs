@@ -63,6 +63,10 @@ pub(super) enum Command {
     CutOffFromManagers(usize),
     /// A host is short of a resource from now on, and still starts tasks.
     Shortage(usize),
+    /// The disk of a host's volumes has a fault, until `HostOn`.
+    DiskFault(usize, swarm_domain::volume::fault::DiskFault),
+    /// A host is shut down in order, and stays off until `HostOn`.
+    Shutdown(usize),
     /// The agents enforce volume leases from now on.
     EnableLeases,
     /// `swarm backup create`.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_domain::cluster::timing::Timing;
+use swarm_domain::volume::fault::DiskFault;
 use swarm_domain::{Timestamp, VolumeClaim};
 use swarm_state::View;
 
@@ -57,20 +58,28 @@ impl World {
         to: usize,
         now: Timestamp,
     ) -> Result<Timestamp, &'static str> {
-        let off_since =
-            self.hosts[from].off_since.ok_or("a volume fails over from a running host")?;
         let mut uses = self.hosts[from].running().flat_map(|(_, it)| &it.uses);
         let is_written = uses.any(|it| it.is_writer && it.volume == claim.volume);
         drop(uses);
-        // The managers cannot tell a host that is off from one that is cut off, and writes until it has stopped its tasks.
-        let last_write = match self.hosts[from].leases.report.held.get(&claim.volume) {
-            Some(mode) => self.hosts[from]
-                .lease_end(*mode, &claim.volume)
-                .ok_or("a volume fails over without a lease")?,
-            // Only a job writes to it, and a job with a task there prevents the failover.
-            None if self.has_leases && !self.hosts[from].is_referred_to(&claim.volume) => off_since,
-            None => off_since.after(Timing::DEFAULT.fence_timeout + STOP_TIME),
+        let source = &self.hosts[from];
+        let ended_at = source.faults.last_writes.get(&claim.volume).copied().unwrap_or_default();
+        let (last_acknowledged, last_write) = match source.off_since {
+            // The managers cannot tell a host that is off from one that is cut off, and writes until it has stopped its tasks.
+            Some(off_since) if source.has_unreported_writer(&claim.volume) => {
+                let end = match source.leases.report.held.get(&claim.volume) {
+                    Some(mode) => source.lease_end(*mode, &claim.volume),
+                    None => Some(off_since.after(Timing::DEFAULT.fence_timeout + STOP_TIME)),
+                };
+                (off_since, end.ok_or("a volume fails over without a lease")?)
+            }
+            Some(_) => (ended_at, ended_at),
+            None => match source.faults.disk.map(|it| (it.fault, it.since.min(ended_at))) {
+                Some((DiskFault::Hung, since)) => (since, since),
+                Some((_, since)) => (since, ended_at),
+                None => (ended_at, ended_at),
+            },
         };
+        let may_lose_writes = source.off_since.is_some() || source.has_fault(&claim.volume);
         if is_written || now < last_write {
             return Err("a volume fails over while its task may still run");
         }
@@ -84,7 +93,14 @@ impl World {
             return Err("a volume fails over to other data");
         }
         let reported = claim.last_failover.as_ref().map_or(0, |it| it.missing_seconds());
-        if off_since.since(as_of) > MAX_AGE {
+        if reported == 0 {
+            let is_complete = self.oracle.is_complete(copy.content);
+            return is_complete.then_some(as_of).ok_or("a failover loses writes and reports none");
+        }
+        if !may_lose_writes {
+            return Err("a volume loses writes by a failover from a host that works");
+        }
+        if last_acknowledged.since(as_of) > MAX_AGE {
             return Err("a volume fails over to a copy beyond the maximum age");
         }
         if last_write.since(as_of) > Duration::from_secs(reported) {

@@ -16,6 +16,7 @@ use swarm_state::{Change, View};
 
 use super::blob_stores::SimulatedBlobStore;
 use super::csi_plugin::SimulatedCsi;
+use super::handovers::HostFaults;
 use super::leases::HostLeases;
 use super::oracle::{Content, HistoryId, Oracle, Standing, VolumeUse};
 
@@ -75,6 +76,7 @@ pub(super) struct Host {
     /// Whether the agent is of format 4, which writes every copy in place.
     pub(super) ignores_staging: bool,
     pub(super) defect: Option<HostDefect>,
+    pub(super) faults: HostFaults,
     /// How long the agent takes to find a volume that it is to mark as superseded.
     pub(super) marking_delay: Duration,
     /// Data that an agent has kept under another name.
@@ -248,6 +250,7 @@ impl World {
     /// Lets the agents carry out their assignments, and returns their reports.
     pub(super) fn run_agents(&mut self, view: &View, now: Timestamp) -> Vec<Change> {
         self.renew_leases(now);
+        self.hosts.iter_mut().for_each(|host| host.note_writers(now));
         self.hosts.iter_mut().for_each(|host| host.fence(now));
         self.judge_failovers(view, now);
         self.follow_exemptions(view);
@@ -304,7 +307,8 @@ impl World {
         let mut description = Box::new(node.description.clone()?);
         let mounted = &self.csi.mounted[host];
         let restored_at = view.last_restore().map(|it| it.at);
-        let is_new = description.volumes != volumes
+        let is_new = self.hosts[host].describe_faults(&mut description)
+            || description.volumes != volumes
             || description.volume_leases != self.hosts[host].leases.report
             || description.mounted_cluster_volumes != *mounted
             || description.volumes_after_restore != restored_at;
@@ -331,10 +335,13 @@ impl World {
             Some(TaskStatus { state, container: Some(container), ..TaskStatus::default() })
         };
         let is_wanted = task.desired <= TaskState::Running;
+        let image = &spec.task_template.container_spec.image;
         let has_cluster_volumes = self.has_cluster_volumes(host, task);
         let mut volumes =
             task.volumes.iter().filter_map(|it| self.hosts[host].volumes.get(&it.name));
         let has_damaged_data = volumes.any(|it| self.damaged.contains(&it.content.history));
+        let is_behind =
+            task.volumes.iter().any(|it| self.hosts[host].is_behind(&it.name, it.serial));
         let container = self.hosts[host].containers.get_mut(&task.id);
         match container.map(|it| &mut it.phase) {
             Some(Phase::Killed) => exited(TaskState::Failed, 137),
@@ -359,15 +366,14 @@ impl World {
             }
             _ if self.open_choices > 0 || !has_cluster_volumes => None,
             Some(Phase::Created) if task.desired == TaskState::Ready => None,
-            Some(Phase::Created)
-                if spec.task_template.container_spec.image.starts_with("unready") =>
-            {
-                status(TaskState::Starting, "")
+            Some(Phase::Created) if is_behind => {
+                for it in &task.volumes {
+                    self.hosts[host].check_serial(&it.name, it.serial).ok();
+                }
+                exited(TaskState::Failed, 128)
             }
-            Some(Phase::Created)
-                if has_damaged_data
-                    || spec.task_template.container_spec.image.starts_with("crash") =>
-            {
+            Some(Phase::Created) if image.starts_with("unready") => status(TaskState::Starting, ""),
+            Some(Phase::Created) if has_damaged_data || image.starts_with("crash") => {
                 exited(TaskState::Failed, 1)
                     .map(|it| TaskStatus { error: "task: non-zero exit (1)".to_owned(), ..it })
             }

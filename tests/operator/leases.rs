@@ -97,6 +97,7 @@ impl World {
             }
             report.has_watchdog = !report.held.is_empty();
             let host = &mut self.hosts[host];
+            report.stopped_at = host.leases.report.stopped_at;
             report.exempt.clone_from(&host.leases.report.exempt);
             host.is_report_due |= host.leases.report != report;
             host.leases = HostLeases { report, granted, ..HostLeases::default() };

@@ -24,6 +24,7 @@ mod devices;
 mod failing_tasks;
 mod failover;
 mod git_sources;
+mod handovers;
 mod hosts;
 mod images;
 mod imports;

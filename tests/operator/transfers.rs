@@ -6,23 +6,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use swarm_domain::Timestamp;
 use swarm_domain::backup::name::{BackupKind, BackupName};
 use swarm_domain::backup::retention::expired_backups;
 use swarm_domain::volume::copy::{
     ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
 };
 use swarm_domain::volume::lineage::VolumeLineage;
+use swarm_domain::{TaskId, Timestamp};
 use swarm_env::Env;
 use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::tunnel_request::Kind as Request;
 use swarm_wire::node::volume_frame::Kind as Frame;
 use swarm_wire::node::{
     BackupPage, CountedVolume, CountedVolumes, VolumeAdoption, VolumeArchive, VolumeBackup,
-    VolumeFrame, VolumeProgress, VolumeRestore, VolumeSupersession, VolumeTarget,
+    VolumeFrame, VolumeProgress, VolumeRestore, VolumeSource, VolumeSupersession, VolumeTarget,
+    WriterStop,
 };
 
-use super::hosts::{HostDefect, Volume, World, host_name};
+use super::hosts::{HostDefect, Phase, Volume, World, host_name};
 use super::oracle::{Content, Standing};
 
 /// How long each piece of work takes, so that other things happen meanwhile.
@@ -110,7 +111,8 @@ impl VolumeAgent {
         }
         self.work().await;
         let served = match request {
-            Request::VolumeSource(it) => self.give(&it.volume, &mut line).await,
+            Request::VolumeSource(it) => self.give(&it, &mut line).await,
+            Request::WriterStop(it) => self.stop_writers(&it, &mut line).await,
             Request::VolumeTarget(it) => self.take(&it, &mut line).await,
             Request::VolumeAdoption(it) => self.adopt(&it, &mut line).await,
             Request::VolumeSupersession(it) => self.supersede(&it, &mut line).await,
@@ -139,7 +141,22 @@ impl VolumeAgent {
         };
     }
 
-    async fn give(&self, name: &str, line: &mut Tunnel) -> Served {
+    async fn stop_writers(&self, wanted: &WriterStop, line: &mut Tunnel) -> Served {
+        for task in wanted.tasks.iter().filter_map(|it| TaskId::from_slice(it)) {
+            self.world().hosts[self.host]
+                .containers
+                .entry(task)
+                .and_modify(|it| it.phase = Phase::Killed);
+        }
+        self.changed.notify_one();
+        line.to.send(Bytes::new()).await
+    }
+
+    async fn give(&self, wanted: &VolumeSource, line: &mut Tunnel) -> Served {
+        let name = &wanted.volume;
+        let readable = self.world().hosts[self.host].check_readable(name, wanted.serial);
+        self.changed.notify_one();
+        readable.map_err(refused)?;
         let volume = self.volume(name).ok_or_else(|| refused("there is no such volume"))?;
         if volume.marker.is_some_and(|it| it.kind != InactiveVolumeCopyKind::Standby) {
             return Err(refused("its volume is not the current copy"));
@@ -156,6 +173,12 @@ impl VolumeAgent {
                     let volume = self.volume(name).ok_or_else(|| refused("the volume is gone"))?;
                     let Content { history, writes } = volume.content;
                     self.work().await;
+                    if pass.freeze && wanted.next_serial > 0 {
+                        self.world().hosts[self.host]
+                            .faults
+                            .serials
+                            .insert(name.clone(), wanted.next_serial);
+                    }
                     send(line, Frame::Door(format!("{history} {writes}"))).await?;
                 }
                 Frame::Resume(_) => {}

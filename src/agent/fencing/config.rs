@@ -6,6 +6,7 @@ use swarm_domain::collections::CollectMap as _;
 use swarm_domain::volume::lease::{FencingMode, LEASE_PORT, VolumeLease};
 use swarm_domain::{AssignmentSet, NodeId, Task, TaskState};
 
+use super::writer_stop::WriterStopMode;
 use crate::AgentHandle;
 use crate::fencing::watchdog::config::{
     GrantedLease, LeasePeer, SourceStatus, WatchdogConfig, WriterConfig,
@@ -29,7 +30,7 @@ impl AgentHandle {
         let mut config = WatchdogConfig {
             lease: self.settings.timing.volume_lease,
             expiry: self.settings.timing.volume_lease_expiry(),
-            is_releasing: *self.shared.is_releasing_leases.borrow(),
+            is_releasing: self.is_releasing_leases(),
             writers: set
                 .tasks()
                 .filter_map(|it| Some((it.id, self.writer(set, &modes, it)?)))
@@ -68,12 +69,14 @@ impl AgentHandle {
             return None;
         }
         let others = self.shared.auxiliary_containers().remove(&task.id).unwrap_or_default();
+        let stop = self.shared.volume_leases.borrow().stops.get(&task.id).copied();
         Some(WriterConfig {
             mode,
             volumes: spec.written_volumes(task.slot).collect(),
             containers: status.container.map(|it| it.id).into_iter().chain(others).collect(),
             timeout: self.settings.timing.fence_timeout.saturating_add(spec.stop_time()),
             is_running: status.state == TaskState::Running,
+            must_be_killed: stop == Some(WriterStopMode::Kill),
         })
     }
 }

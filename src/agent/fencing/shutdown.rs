@@ -1,11 +1,13 @@
 //! Prepares the leases for a stop of the daemon, or of the whole host.
 //!
-//! Before its host shuts down, a node stops the writers of its volumes with failover and reports that. The leader then updates
-//! the standby copies once more, so that no write is lost, and fails over as soon as the node is gone.
+//! Before its host shuts down, a node that takes part in a volume lease reports that. It then gets no more tasks, and the
+//! leader withdraws its standby copies. It stops the writers of its own volumes with failover, and waits until the leader has
+//! copied their last writes (`state/volumes/failover/handover`).
 
 use std::time::Duration;
 
 use swarm_domain::AssignmentSet;
+use swarm_domain::node::Description;
 use swarm_domain::volume::lease::VolumeLease;
 
 use crate::AgentHandle;
@@ -15,7 +17,7 @@ use crate::stop_order::TaskStopOrdering;
 
 /// The time for copying the last writes, beyond that which the writers may take to stop.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
-/// How long the agent may take to find a manager on another node.
+/// For how long a handover waits without a session, which allows for an election. All hosts may be shutting down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the managers get to record that the daemon stops, if a task depends on it. This allows for an election.
 const SUSPENSION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -40,7 +42,7 @@ impl AgentHandle {
         }
     }
 
-    fn leases_with_standby<'s>(
+    pub(super) fn leases_with_standby<'s>(
         &self,
         set: &'s AssignmentSet,
     ) -> impl Iterator<Item = &'s VolumeLease> {
@@ -49,52 +51,63 @@ impl AgentHandle {
             .filter(|it| it.source == self.settings.node && it.standby.is_some())
     }
 
-    /// Stops the writers of the volumes with failover, and waits until the standby copies have their last writes.
-    pub(crate) async fn hand_over_volumes(&self) {
-        let shared = &self.shared;
-        let clock = &self.deps.env.clock;
-        if self.leases_with_standby(&shared.assignments.borrow()).next().is_none() {
+    /// Prepares the volumes with failover for a shutdown of the host.
+    pub async fn hand_over_volumes(&self) {
+        if self.shared.assignments.borrow().volume_leases().all(|it| it.standby.is_none()) {
             return;
         }
-        let mut connected = shared.connected.subscribe();
-        let own = *shared.addr.borrow();
-        let is_connected =
-            async { connected.wait_for(|it| it.is_some_and(|it| it.ip() != own)).await.is_ok() };
-        if clock.timeout(CONNECT_TIMEOUT, is_connected).await != Ok(true) {
-            return tracing::warn!(
-                "no manager responds: the standby copies of volumes lack their last writes"
-            );
-        }
-        shared.leaving.send_replace(ClusterLeaveProgress::StoppingTasks);
-        let mut changes = shared.task_changes.subscribe();
-        let mut sets = shared.assignments.subscribe();
-        let has_writers = || {
-            let set = shared.assignments.borrow().clone();
-            let config = self.lease_config(&set, &[].into());
-            config
-                .writers
-                .values()
-                .flat_map(|it| &it.volumes)
-                .any(|it| config.held.contains_key(it))
-        };
+        self.edit_volume_leases(|it| it.is_host_shutting_down = true);
         let limit = {
-            let set = shared.assignments.borrow();
+            let set = self.shared.assignments.borrow();
+            if self.leases_with_standby(&set).next().is_none() {
+                return;
+            }
             let writers = TaskStopOrdering::of(&set, |task| !task.volumes.is_empty());
             writers.total_timeout().saturating_add(HANDOVER_TIMEOUT)
         };
-        let handover = async {
-            while has_writers() && changes.changed().await.is_ok() {}
-            self.edit_volume_leases(|it| it.stopped_at = Some(clock.now()));
-            drop(
-                sets.wait_for(|set| self.leases_with_standby(set).all(|it| it.has_last_writes))
-                    .await,
-            );
+        tokio::select! {
+            biased;
+            () = self.stop_writers_and_await_copies() => {
+                tracing::info!("the standby copies of volumes have their last writes, or are withdrawn");
+            }
+            () = self.await_lasting_disconnection() => {
+                tracing::warn!("no manager responds: the standby copies of volumes lack their last writes");
+            }
+            () = self.deps.env.clock.sleep(limit) => {
+                tracing::warn!("timed out copying the last writes of volumes to their standby nodes");
+            }
+        }
+    }
+
+    async fn stop_writers_and_await_copies(&self) {
+        let shared = &self.shared;
+        // The managers must not learn of a writer's end before the shutdown, or they would assign its successor to this node.
+        let is_reported =
+            |it: &Option<Description>| it.as_ref().is_some_and(|it| !it.can_start_tasks());
+        drop(shared.description.subscribe().wait_for(is_reported).await);
+        drop(shared.connected.subscribe().wait_for(Option::is_some).await);
+        shared.leaving.send_replace(ClusterLeaveProgress::StoppingTasks);
+        let mut changes = shared.task_changes.subscribe();
+        let has_writers = || {
+            let set = shared.assignments.borrow().clone();
+            let config = self.lease_config(&set, &[].into());
+            let mut written = config.writers.values().flat_map(|it| &it.volumes);
+            written.any(|it| config.held.contains_key(it))
         };
-        match clock.timeout(limit, handover).await {
-            Ok(()) => tracing::info!("the standby copies of volumes have their last writes"),
-            Err(_) => tracing::warn!(
-                "timed out copying the last writes of volumes to their standby nodes"
-            ),
+        while has_writers() && changes.changed().await.is_ok() {}
+        self.edit_volume_leases(|it| it.stopped_at = Some(self.deps.env.clock.now()));
+        let mut sets = shared.assignments.subscribe();
+        drop(sets.wait_for(|set| self.leases_with_standby(set).all(|it| it.has_last_writes)).await);
+    }
+
+    async fn await_lasting_disconnection(&self) {
+        let mut connected = self.shared.connected.subscribe();
+        loop {
+            drop(connected.wait_for(Option::is_none).await);
+            let returned = async { drop(connected.wait_for(Option::is_some).await) };
+            if self.deps.env.clock.timeout(CONNECT_TIMEOUT, returned).await.is_err() {
+                return;
+            }
         }
     }
 }

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 use swarm_domain::volume::lease::{ExpiredLease, FencingMode, VolumeLeaseReport};
 use swarm_domain::{Format, TaskId, Timestamp};
 
+use super::writer_stop::WriterStopMode;
+
 /// The node's connectivity to the leader, which decides whether at-most-once tasks may run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LeaderContact {
@@ -63,7 +65,12 @@ pub(crate) struct VolumeLeases {
     pub(crate) suspension_request: Option<Timestamp>,
     /// Whether a suspension is in force.
     pub(crate) is_suspended: bool,
-    /// Written by `shutdown`.
+    /// The tasks that the leader has asked to stop; written by `writer_stop`.
+    pub(crate) stops: BTreeMap<TaskId, WriterStopMode>,
+    /// The tasks whose processes the watchdog has killed.
+    pub(crate) killed: BTreeSet<TaskId>,
+    /// Written by `shutdown`, as is the next field.
+    pub(crate) is_host_shutting_down: bool,
     pub(crate) stopped_at: Option<Timestamp>,
 }
 

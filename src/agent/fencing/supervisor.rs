@@ -15,7 +15,7 @@ use super::leader_timeout;
 use super::suspension::{Suspension, SuspensionNeed};
 use crate::AgentHandle;
 use crate::fencing::status::{DaemonStopProgress, VolumeLeaseState};
-use crate::fencing::watchdog::{VolumeLeaseTable, WatchdogConfig, WatchdogRequest};
+use crate::fencing::watchdog::{VolumeLeaseTable, WatchdogConfig, WatchdogRequest, WritePermit};
 use crate::shared_state::ClusterLeaveProgress;
 
 /// How often the watchdog is told of the leader's last acknowledgement, while no deadline is near.
@@ -235,12 +235,16 @@ impl WatchdogSupervisor {
                 || table.config.writers.get(task).is_none_or(|it| !it.is_running)
         });
         let watched = table.writers.iter().filter(|_| self.is_running).map(|(task, _)| *task);
+        let killed = table.writers.iter().filter(|(_, it)| {
+            self.is_running && it.permit == WritePermit::Killed && it.has_process.is_some()
+        });
         self.agent.edit_volume_leases(|it| {
             it.held = held.collect_map();
             it.promised = table.promised(self.agent.deps.watchdog.now());
             it.expired.clone_from(&table.expired);
             it.exempt = set.tasks().filter(|it| it.is_fencing_exempt).map(|it| it.id).collect();
             it.watched = watched.collect();
+            it.killed = killed.map(|(task, _)| *task).collect();
             it.has_watchdog =
                 self.is_running && sees_all && table.writers.values().all(|it| it.error.is_none());
             it.suspension_request = self.suspension.requested;

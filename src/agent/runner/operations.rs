@@ -303,6 +303,13 @@ impl TaskRunner {
             watched.await;
             if let Some(plan) = &plan {
                 let container = other.as_ref().map_or("", |(_, name)| name);
+                crate::volume::serial::check_task(
+                    &*context.runtime,
+                    &context.shared,
+                    &context.scope,
+                    &plan.task,
+                )
+                .await?;
                 crate::volume::lineage::record(&*context.runtime, &context.scope, &plan.task).await;
                 mount_subpaths(&context, plan, container).await?;
                 mount_images(&context, plan, container).await?;

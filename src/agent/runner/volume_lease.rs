@@ -12,6 +12,7 @@ use swarm_runtime::{Error, FenceAction, PauseState};
 
 use super::TaskRunner;
 use crate::fencing::status::VolumeLeaseState;
+use crate::fencing::writer_stop::{STOPPED_FOR_FAILOVER, WriterStopMode};
 use crate::step::{DesiredTaskState, ObservedContainer};
 use crate::task_assignment::TaskAssignment;
 
@@ -23,6 +24,7 @@ const ENFORCE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) enum LeaseEnd {
     Killed,
     HostShutdown,
+    VolumeFault,
 }
 
 impl LeaseEnd {
@@ -32,6 +34,7 @@ impl LeaseEnd {
                 "stopped: this node reached neither the managers nor the standby node of its volume"
             }
             Self::HostShutdown => "stopped: the host was shut down",
+            Self::VolumeFault => STOPPED_FOR_FAILOVER,
         }
     }
 }
@@ -39,6 +42,16 @@ impl LeaseEnd {
 /// Completes when the lease of a task's volume expires, which interrupts whatever its runner does.
 pub(super) async fn expiry(mut wanted: tokio::sync::watch::Receiver<TaskAssignment>) {
     if wanted.wait_for(|it| it.lease_state() >= Some(VolumeLeaseState::Expired)).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+/// Completes when the leader has made a new request to stop a task. The runner may be waiting for an engine whose disk hangs.
+pub(super) async fn stop_request(
+    mut wanted: tokio::sync::watch::Receiver<TaskAssignment>,
+    known: Option<WriterStopMode>,
+) {
+    if wanted.wait_for(|it| it.requested_stop() > known).await.is_err() {
         std::future::pending().await
     }
 }
@@ -58,6 +71,19 @@ impl TaskRunner {
         let is_paused = self.status.pause_reason() == Some(PauseReason::LeaseExpired);
         let state = wanted.lease_state();
         let is_wanted = wanted.goal <= DesiredTaskState::Run;
+        let stop = wanted.requested_stop().filter(|_| !self.status.state.is_terminal());
+        if stop.is_some() {
+            self.fencing.lease_end.get_or_insert(LeaseEnd::VolumeFault);
+        }
+        if stop == Some(WriterStopMode::Kill)
+            || stop.is_some() && self.status.state < TaskState::Starting
+        {
+            return self.end_without_engine().await;
+        }
+        if !self.has_started() && state == Some(VolumeLeaseState::Released) && is_wanted {
+            // The handover would wait for a task that never starts.
+            self.fencing.lease_end.get_or_insert(LeaseEnd::HostShutdown);
+        }
         if self.has_started() && self.fencing.lease_end != Some(LeaseEnd::Killed) {
             match state {
                 Some(VolumeLeaseState::Expired) if is_wanted => {
@@ -84,6 +110,21 @@ impl TaskRunner {
             self.drained = true;
         }
         true
+    }
+
+    /// Reports the end of a task as soon as it cannot run any more. The engine may never confirm that.
+    async fn end_without_engine(&mut self) -> bool {
+        let (task, mut leases) = (self.task, self.context.shared.volume_leases.subscribe());
+        let has_ended = !self.has_started()
+            || tokio::select! {
+                biased;
+                () = async { drop(leases.wait_for(|it| it.killed.contains(&task)).await) } => true,
+                is_killed = self.fence(FenceAction::Kill) => is_killed,
+            };
+        if has_ended {
+            self.report_state(TaskState::Shutdown).await;
+        }
+        false
     }
 
     async fn pause_for_lease(&mut self, wanted: &mut TaskAssignment) -> bool {

@@ -55,10 +55,10 @@ impl ManagerSession<'_> {
             (next, diff)
         };
         if !news.is_empty() || news.to != known.position {
-            if let Err(error) = self.write(JournalEntry::Diff(news)).await {
+            if !self.write(JournalEntry::Diff(news)).await {
                 // The next session compares with what is in the journal.
                 self.connector.shared.publish_assignments(known);
-                return Err(error);
+                return Ok(());
             }
             let Env { faults, clock, .. } = &self.connector.env;
             faults.hit_async(Failpoint::AgentAfterLedger, &**clock).await;

@@ -22,6 +22,8 @@ pub(crate) struct NetworkStatus {
     pub(crate) unusable: BTreeMap<NetworkId, UnusableNetwork>,
     /// Why the node's network does not work, as text for users; empty if the network works.
     pub(crate) problem: String,
+    /// Whether another program has removed the engine's firewall rules.
+    pub(crate) are_engine_rules_removed: bool,
     /// Published ports that are not open on this node, since other programs listen on them.
     pub(crate) taken: TakenPorts,
     /// A message that says which firewall drops client traffic to published ports on this node; empty if none does.

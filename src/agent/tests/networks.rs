@@ -240,6 +240,7 @@ async fn endpoints_reach_the_journal_after_a_failed_write() {
         stack: None,
         hostname_pattern: None,
         is_secondary: false,
+        is_at_most_once: false,
         traffic: None,
         rules: Vec::new(),
     })));
@@ -247,8 +248,11 @@ async fn endpoints_reach_the_journal_after_a_failed_write() {
     let mut manager = life.manager().await;
     manager.assign(before).await;
     manager.assign(next.clone()).await;
-    manager.left(&world.env).await;
+    world
+        .until("the write has failed", || !life.agent.shared.journal_error.borrow().is_empty())
+        .await;
     std::fs::remove_dir(&in_the_way).unwrap();
+    manager.left(&world.env).await;
     let mut manager = life.manager().await;
     manager.assign(next.clone()).await;
     world.until("assigned", || *life.agent.assignments().borrow().as_ref() == next).await;

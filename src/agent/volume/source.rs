@@ -65,6 +65,8 @@ pub(super) struct VolumeCopySource {
     cached: CachedDigests,
     /// The inode numbers and change times of the files when the containers were paused.
     when_paused: Option<Vec<(u64, i64)>>,
+    /// The [serial](super::serial) to store after a pass with paused containers; 0 for none.
+    serial: u64,
 }
 
 impl VolumeCopySource {
@@ -84,6 +86,7 @@ impl VolumeCopySource {
             cache,
             cached,
             when_paused: None,
+            serial: 0,
         }
     }
 
@@ -91,6 +94,10 @@ impl VolumeCopySource {
     pub(super) fn with_cache(self, cache: Option<VolumeDigestCache>) -> Self {
         let cached = cache.as_ref().map(|it| it.load(&self.tree, &self.hasher)).unwrap_or_default();
         Self { cache, cached, ..self }
+    }
+
+    pub(super) fn with_serial(self, serial: u64) -> Self {
+        Self { serial, ..self }
     }
 
     /// Runs the sending side of a volume transfer: handles protocol messages until the manager ends the transfer.
@@ -180,6 +187,9 @@ impl VolumeCopySource {
             self.verify_unchanged()?;
         }
         send_frame(out, Frame::Over(true))?;
+        if pass.freeze && self.serial > 0 {
+            super::serial::store(&self.tree.root, self.serial)?;
+        }
         self.store_digests(now.saturating_sub(TIMESTAMP_TOLERANCE_NANOS));
         Ok(())
     }

@@ -9,6 +9,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::VolumeExistenceCertainty;
 use swarm_domain::volume::copy::InactiveVolumeCopyKind;
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
+use swarm_domain::volume::fault::VolumeFault;
 use swarm_domain::{Format, Node, NodeId, VolumeClaim};
 use swarm_health::data::waiting_reasons;
 use swarm_health::volumes::{VolumeRow, VolumeState, find, volumes};
@@ -153,7 +154,7 @@ fn adopted_claims(
         }
         return Ok(with_new_data(state, &claims, node, data_set));
     };
-    if marker.is_some() {
+    if marker.is_some() || data.fault(&current) == Some(VolumeFault::RolledBack) {
         return Ok(with_new_data(state, current.claims(), node, data_set));
     }
     let mut chosen = Vec::new();

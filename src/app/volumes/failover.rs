@@ -159,7 +159,7 @@ async fn await_copy(
         let view = app.read_to_change().await?.view;
         let group = key.find(&view)?;
         let standby = group.standby().filter(|it| it.node == to).ok_or_else(changed_meanwhile)?;
-        let Err(obstacle) = group.plan(app.env.clock.now()) else { break };
+        let Err(obstacle) = group.plan(app.cluster_time()) else { break };
         let is_stuck = group.is_lost()
             || group.members().is_empty()
             || group.check_services().is_err()

@@ -265,6 +265,7 @@ impl RunningVolumeMove {
             rate: *rate,
             steps: steps.clone(),
             staged_beside: None,
+            next_serial: 0,
         }
     }
 

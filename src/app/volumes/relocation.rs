@@ -142,6 +142,9 @@ fn explain(
         {
             return None;
         }
+        Some(VolumePlacementError::Fault(copy, fault)) if copy.node() == node.id => {
+            return Some(format!("{service} needs {}, which {fault}", data.title(copy)));
+        }
         Some(VolumePlacementError::OtherCopy(volume, copy)) => {
             let (name, kind) = (data.state.volume_reference(node.id, volume), copy.kind.as_str());
             return Some(format!(
@@ -154,7 +157,7 @@ fn explain(
         }
         // The volume without a claim can follow the others afterwards.
         Some(VolumePlacementError::ApartFromLostClaim { .. }) => return None,
-        Some(VolumePlacementError::Missing(copy)) => copy,
+        Some(VolumePlacementError::Missing(copy) | VolumePlacementError::Fault(copy, _)) => copy,
         Some(VolumePlacementError::Split(one, other)) => {
             if one.node() == node.id {
                 other
@@ -267,7 +270,8 @@ pub(super) fn with_new_data(
     node: &Node,
     data_set: VolumeDataSetId,
 ) -> Vec<VolumeClaim> {
-    let standby = claims.iter().find_map(|it| it.standby.clone()).filter(|it| it.node != node.id);
+    let standby =
+        claims.iter().find_map(|it| it.standby.as_ref()).and_then(|it| it.for_data_on(node.id));
     let moved = |claim: &Arc<VolumeClaim>| VolumeClaim {
         data_set: Some(data_set),
         standby: standby.clone(),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use swarm_dispatcher::{ContainerResumption, StandbyVersion, VolumeCopyPassKind, VolumeTransfer};
-use swarm_domain::{NodeId, Timestamp};
+use swarm_domain::{Format, NodeId, Timestamp};
 use swarm_state::volumes::copies::CurrentVolumeCopy;
 
 use super::steps::ProgressEvent;
@@ -27,7 +27,7 @@ pub async fn stage(
 ) -> Result<Timestamp, Error> {
     let live_passes: Vec<_> = transfers.iter().map(NodeToNodeVolumeTransfer::live_passes).collect();
     let mut sessions = try_join_all(live_passes).await?;
-    let as_of = version_time(app.env.clock.now(), previous);
+    let as_of = version_time(app.cluster_time(), previous);
     let resumption = match transfers {
         [_] => ContainerResumption::AfterReading,
         _ => ContainerResumption::OnRequest,
@@ -64,6 +64,17 @@ pub async fn install(
         tunnels.install_standby(to, copy.volume(), version).await?;
     }
     Ok(())
+}
+
+/// The serial for the next version of a standby copy; 0 if the source would not store it. It follows the time, so that an
+/// update that has failed does not share it with its retry.
+pub(super) fn next_serial(app: &App, copy: &CurrentVolumeCopy) -> u64 {
+    let is_stored = app.store().map(|it| it.view()).is_ok_and(|view| {
+        let source = view.node(copy.node());
+        view.format().has(Format::VOLUME_FAULTS)
+            && source.is_some_and(|it| it.agent_supports(Format::VOLUME_FAULTS))
+    });
+    if is_stored { app.env.clock.now().0.max(copy.serial().saturating_add(1)) } else { 0 }
 }
 
 pub fn changed_meanwhile() -> Error {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use swarm_domain::volume::claim::StandbyCopy;
-use swarm_domain::{Node, NodeId, Timestamp, VolumeClaim};
+use swarm_domain::{Node, NodeId, VolumeClaim};
 use swarm_raft::Store;
 use swarm_state::volumes::copies::CurrentVolumeCopy;
 use swarm_state::{Change, State};
@@ -50,7 +50,7 @@ pub(super) fn begin(
     Ok(Some(steps::begin(app, |steps| async move {
         if every != Some(0) {
             warn_of_missing_directory(&own, copy.volume(), standby.node, &steps).await?;
-            standby.copied = update(&own, &copy, &standby, steps).await?;
+            standby = update(&own, &copy, &standby, steps).await?;
         }
         let Some(every) = every else { return Ok(()) };
         let standby = (every > 0).then_some(StandbyCopy { every, ..standby });
@@ -98,19 +98,20 @@ fn standby_changes(
     put_claims(state, copy.claims().iter().map(edited))
 }
 
-/// Replaces a volume's standby copy with a new version, and returns that version's point in time.
+/// Replaces a volume's standby copy with a new version, and returns its new record.
 async fn update(
     app: &App,
     copy: &CurrentVolumeCopy,
     standby: &StandbyCopy,
     steps: ProgressSender,
-) -> Result<Timestamp, Error> {
+) -> Result<StandbyCopy, Error> {
     let transfers = [NodeToNodeVolumeTransfer::staged(app, copy, standby, steps)];
     let as_of = stage(app, &transfers, standby.copied).await?;
     let now = app.read_to_change().await?.view.data().claimed_copy(copy.node(), copy.volume());
     let now = now.filter(|it| it.data_set() == copy.data_set() && !it.is_in_maintenance());
     install(app, &[now.ok_or_else(changed_meanwhile)?], standby.node, as_of).await?;
-    Ok(as_of)
+    let serial = transfers[0].next_serial;
+    Ok(StandbyCopy { copied: as_of, serial, error: String::new(), ..standby.clone() })
 }
 
 /// Updates the standby copy of a claim's volume if that is due in the present state, and records the outcome.
@@ -119,12 +120,12 @@ pub async fn update_if_due(app: &App, store: &Store, claim: &VolumeClaim) -> Res
     let Some(copy) = find(&store.view()).filter(|it| !it.is_in_maintenance()) else {
         return Ok(());
     };
-    let due = copy.standby().filter(|it| it.is_scheduled_and_due(app.env.clock.now()));
+    let due = copy.standby().filter(|it| it.is_scheduled_and_due(app.cluster_time()));
     let Some(standby) = due else { return Ok(()) };
     let (steps, _unread) = ProgressSender::new();
     let outcome = update(app, &copy, standby, steps).await;
     let updated = match &outcome {
-        Ok(as_of) => StandbyCopy { copied: *as_of, error: String::new(), ..standby.clone() },
+        Ok(updated) => updated.clone(),
         Err(error) => StandbyCopy { error: error.message.clone(), ..standby.clone() },
     };
     let origin = ChangeOrigin::daemon();

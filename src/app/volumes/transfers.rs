@@ -21,6 +21,7 @@ use super::choices::source_node;
 use super::destination::{DestinationChoice, announce};
 use super::maintenance::is_lost;
 use super::moves::{self, MovePlan, await_end, is_under_way};
+use super::staging::next_serial;
 use super::steps::{self, ProgressEvent, ProgressReceiver, ProgressSender};
 use super::users::{qualified_name, tasks_using};
 use super::{failover, standby};
@@ -83,6 +84,8 @@ pub struct NodeToNodeVolumeTransfer {
     pub steps: ProgressSender,
     /// If set, the destination node writes into a staging directory and keeps its standby version of this time intact.
     pub staged_beside: Option<Timestamp>,
+    /// The serial that the source stores for the new version of a standby copy; 0 for none.
+    pub next_serial: u64,
 }
 
 /// Starts to copy or move a volume to another node.
@@ -132,6 +135,7 @@ fn begin_copy(
             rate,
             steps,
             staged_beside: None,
+            next_serial: 0,
         };
         let session = transfer.live_passes().await?;
         Ok(transfer.complete(Some(session), VolumeCopyPassKind::Paused).await?)
@@ -254,6 +258,7 @@ impl NodeToNodeVolumeTransfer {
             rate: standby.rate,
             steps,
             staged_beside: Some(committed.unwrap_or_default()),
+            next_serial: next_serial(app, copy),
         }
     }
 
@@ -281,6 +286,8 @@ impl NodeToNodeVolumeTransfer {
             to: *to,
             images: images.clone(),
             staged_beside: self.staged_beside,
+            serial: copy.as_ref().map_or(0, CurrentVolumeCopy::serial),
+            next_serial: self.next_serial,
             data_set: copy.as_ref().and_then(CurrentVolumeCopy::data_set),
             lineage: view.data().lineage_on(*from, volume),
             keeps_superseded: view.data().is_superseded_before_restore(*to, volume),

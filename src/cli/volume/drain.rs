@@ -1,4 +1,5 @@
-//! Handles the volumes of a node that is about to be drained. Their services stop unless the volumes are moved first.
+//! Handles the volumes of a node that is about to be drained. Their services stop unless the volumes have failover, or are
+//! moved first.
 
 use anyhow::{Context as _, bail};
 use swarm_api_types::volumes::ApiVolume;
@@ -21,9 +22,41 @@ async fn pinning_volumes(ctx: &CommandContext, node: &str) -> anyhow::Result<Vec
     Ok(found)
 }
 
+/// The host to whose standby copy a drain hands a volume over.
+fn standby_host(volume: &ApiVolume) -> Option<&str> {
+    let copy = volume.copy.as_ref().filter(|it| volume.failover.is_some() && it.of.is_some());
+    copy?.node.as_deref()
+}
+
+/// A volume that is still on a drained node, and is to go to its standby node.
+pub(crate) struct PendingHandover {
+    pub(crate) volume: String,
+    /// Why it does not go now.
+    pub(crate) obstacle: Option<String>,
+}
+
+/// Returns the first volume of a drained node that has yet to be handed over.
+pub(crate) async fn pending_handover(
+    ctx: &CommandContext,
+    node: &str,
+) -> anyhow::Result<Option<PendingHandover>> {
+    let volumes = pinning_volumes(ctx, node).await?;
+    Ok(volumes.into_iter().find(|it| standby_host(it).is_some()).map(|it| {
+        let error = it.copy.map(|it| it.error).filter(|it| !it.is_empty());
+        PendingHandover {
+            volume: it.name,
+            obstacle: it.failover.and_then(|it| it.reason).or(error),
+        }
+    }))
+}
+
 /// Lists the services that a drain would stop, and prompts for confirmation on a terminal.
 pub(crate) async fn confirm_stop(ctx: &mut CommandContext, node: &str) -> anyhow::Result<()> {
-    let volumes = pinning_volumes(ctx, node).await?;
+    let mut volumes = pinning_volumes(ctx, node).await?;
+    for volume in volumes.extract_if(.., |it| standby_host(it).is_some()) {
+        let (services, to) = (volume.tied.join(", "), standby_host(&volume).unwrap_or_default());
+        ctx.out.note(format!("{services} moves to the standby copy of {} on {to}", volume.name))?;
+    }
     let Some(host) = volumes.first().map(|it| it.hostname.clone()) else { return Ok(()) };
     for volume in &volumes {
         let (services, name) = (volume.tied.join(", "), &volume.name);

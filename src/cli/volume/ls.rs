@@ -64,6 +64,9 @@ pub(super) fn copy_status(volume: &ApiVolume) -> String {
     let ago = |at: &str| units::ago(at, os::now()).to_lowercase();
     match (&volume.as_of, &volume.last_failover) {
         (Some(at), _) => format!("{word}, of {}", ago(at)),
+        (None, Some(last)) if last.missing_seconds == 0 => {
+            format!("{word}, failed over {}, lost nothing", ago(&last.at))
+        }
         (None, Some(last)) => {
             format!("{word}, failed over {}, lost up to {}s", ago(&last.at), last.missing_seconds)
         }

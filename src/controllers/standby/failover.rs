@@ -19,6 +19,7 @@ use swarm_domain::access::audit::AuditEvent;
 use swarm_domain::volume::claim::{StandbyCopy, VolumeCutover};
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::failover::FailoverRecord;
+use swarm_domain::volume::fault::VolumeFault;
 use swarm_domain::{Format, NodeId, Timestamp, VolumeClaim};
 use swarm_env::{AsyncTaskScope, Clock};
 use swarm_raft::Store;
@@ -64,12 +65,10 @@ impl FailoverGroups {
             self.attempts.insert(key.clone(), of_group.clone());
             match next_step(app, &group, &of_group) {
                 FailoverStep::Wait => {
-                    pause = pause.min(time_to_failover(&group, app.env.clock.now()))
+                    pause = pause.min(time_to_failover(&group, app.cluster_time()))
                 }
                 // The previous leader may have renewed the lost node's lease, and a clock that is ahead ends a fence early.
-                FailoverStep::FailOver(plan)
-                    if steady_for < plan.delay
-                        || app.env.clock.now().since(plan.not_before) < store.clock_lag() => {}
+                FailoverStep::FailOver(plan) if steady_for < plan.delay => {}
                 // One after the other, so that two replicas with volumes of the same name do not get the same node.
                 FailoverStep::SetStandby(_)
                 | FailoverStep::RemoveStandby
@@ -79,7 +78,9 @@ impl FailoverGroups {
                         tracing::warn!(volume = key.volume, %error, "failed to assign a standby node");
                     }
                 }
-                FailoverStep::UpdateStandby(_) | FailoverStep::FailOver(_) => {
+                FailoverStep::UpdateStandby(_)
+                | FailoverStep::StopWriters(_)
+                | FailoverStep::FailOver(_) => {
                     let names: Vec<_> =
                         group.volumes().iter().map(|it| format!("{it}/failover")).collect();
                     let Some(lock) = app.volume_locks.lock(group.node, &names) else { continue };
@@ -97,9 +98,9 @@ impl FailoverGroups {
 
 /// The time until a group fails over, as far as it is known.
 fn time_to_failover(group: &FailoverGroup<'_>, now: Timestamp) -> Duration {
-    let plan =
-        group.is_lost().then(|| group.plan(now).ok()).flatten().filter(|it| it.not_before > now);
-    plan.map_or(Duration::MAX, |it| it.not_before.since(now))
+    let plan = group.is_lost().then(|| group.plan(now).ok()).flatten();
+    let due = plan.and_then(|it| it.not_before).filter(|at| *at > now);
+    due.map_or(Duration::MAX, |at| at.since(now))
 }
 
 fn next_step(
@@ -107,7 +108,7 @@ fn next_step(
     group: &FailoverGroup<'_>,
     attempts: &watch::Sender<StandbyAttempts>,
 ) -> FailoverStep {
-    group.next_step(&attempts.borrow(), app.env.clock.now())
+    group.next_step(&attempts.borrow(), app.cluster_time())
 }
 
 async fn assign_standby(
@@ -128,7 +129,10 @@ async fn assign_standby(
                     ..it
                 }));
             }
-            FailoverStep::Wait | FailoverStep::UpdateStandby(_) | FailoverStep::FailOver(_) => {
+            FailoverStep::Wait
+            | FailoverStep::UpdateStandby(_)
+            | FailoverStep::StopWriters(_)
+            | FailoverStep::FailOver(_) => {
                 return Ok(Vec::new());
             }
         };
@@ -154,10 +158,20 @@ async fn update_or_fail_over(
             let outcome = update::run(app, key, &group, update).await;
             attempts.send_modify(|it| match (&outcome, group.policy()) {
                 (Ok(()), _) => it.succeeded(update),
-                (Err(_), Some(policy)) => it.failed(update, policy, app.env.clock.now()),
+                (Err(_), Some(policy)) => it.failed(update, policy, app.cluster_time()),
                 (Err(_), None) => {}
             });
+            let outcome = match outcome {
+                Ok(()) => finish_handover(app, key).await,
+                failed => failed,
+            };
             (update.replaces.unwrap_or(update.to), outcome)
+        }
+        FailoverStep::StopWriters(fault) => {
+            if let Err(error) = stop_writers(app, &group, fault).await {
+                tracing::warn!(volume = key.volume, %error, "failed to stop the writers of a volume");
+            }
+            return;
         }
         FailoverStep::FailOver(plan) => (plan.to, fail_over(app, key, &group, plan).await),
         FailoverStep::Wait
@@ -175,7 +189,33 @@ async fn update_or_fail_over(
     if let Err(error) = recorded.await {
         tracing::debug!(volume = key.volume, %error, "failed to record the error of a standby copy");
     }
-    app.env.clock.sleep(RETRY_DELAY).await;
+    // A handover does not wait for the retry of an update from before it.
+    for _ in 0..RETRY_DELAY.as_secs() {
+        let cause = app.store().and_then(|it| Ok(key.find(&it.view())?.handover_cause()));
+        if cause.is_ok_and(|it| it != group.handover_cause()) {
+            break;
+        }
+        app.env.clock.sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Fails over at once if an update has brought the last writes, since the services are down meanwhile.
+async fn finish_handover(app: &App, key: &FailoverGroupKey) -> Result<(), Error> {
+    let view = app.store()?.view();
+    let Ok(group) = key.find(&view) else { return Ok(()) };
+    match group.next_step(&StandbyAttempts::default(), app.cluster_time()) {
+        FailoverStep::FailOver(plan) if plan.is_lossless => fail_over(app, key, &group, plan).await,
+        _ => Ok(()),
+    }
+}
+
+async fn stop_writers(
+    app: &App,
+    group: &FailoverGroup<'_>,
+    fault: VolumeFault,
+) -> Result<(), Error> {
+    let tasks: Vec<_> = group.writing_tasks().map(|(task, _)| task).collect();
+    Ok(app.tunnels()?.stop_writers(group.node, &tasks, fault).await?)
 }
 
 /// Returns the changes that edit a group's standby copies on the node `to`.
@@ -202,7 +242,7 @@ async fn fail_over(
     install(app, group.copies(), plan.to, plan.copied).await?;
     app.change(&ChangeOrigin::daemon(), |read| {
         let group = key.find(&read.view)?;
-        match group.next_step(&StandbyAttempts::default(), app.env.clock.now()) {
+        match group.next_step(&StandbyAttempts::default(), app.cluster_time()) {
             FailoverStep::FailOver(now) if (now.to, now.copied) == (plan.to, plan.copied) => {
                 failover_changes(app, &read.view, &group, now)
             }
@@ -210,7 +250,8 @@ async fn fail_over(
         }
     })
     .await?;
-    tracing::warn!(volume = key.volume, node.id = %plan.to, "a volume has failed over to its standby copy");
+    let (node, is_lossless) = (plan.to, plan.is_lossless);
+    tracing::warn!(volume = key.volume, node.id = %node, is_lossless, "a volume has failed over to its standby copy");
     Ok(())
 }
 
@@ -227,15 +268,16 @@ fn failover_changes(
     let mut changes = Vec::new();
     let mut events = Vec::new();
     for copy in group.copies() {
-        let at = app.env.clock.now();
+        let at = app.cluster_time();
         let from_host = view.data().host(copy);
         let FailoverPlan { copied, lost_at, fenced_at, .. } = plan;
         let fenced_at = view.format().has(Format::FAILOVER_FENCING_TIME).then_some(fenced_at);
         let record = FailoverRecord { at, from_host, copied, lost_at, fenced_at };
-        // The lost node has writes that the standby copy lacks, so neither copy may be updated from the other.
-        let data_set = VolumeDataSetId::new(VolumeDataOrigin::Copy, app.env.entropy.id());
+        // If the old node has writes that the standby copy lacks, neither copy may be updated from the other.
+        let diverged = VolumeDataSetId::new(VolumeDataOrigin::Copy, app.env.entropy.id());
+        let data_set = copy.data_set().map(|it| if plan.is_lossless { it } else { diverged });
         let moved = |claim: &Arc<VolumeClaim>| VolumeClaim {
-            data_set: copy.data_set().map(|_| data_set),
+            data_set,
             switch: Some(switch.clone()),
             last_failover: Some(record.clone()),
             ..claim.moved(to, at)

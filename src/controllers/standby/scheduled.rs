@@ -25,7 +25,7 @@ impl ScheduledCopies {
         let now = app.env.clock.now();
         failed.retain(|_, at| now.since(*at) < RETRY_DELAY);
         let is_due = |claim: &&Arc<VolumeClaim>| {
-            claim.standby.as_ref().is_some_and(|it| it.is_scheduled_and_due(now))
+            claim.standby.as_ref().is_some_and(|it| it.is_scheduled_and_due(app.cluster_time()))
                 && !failed.contains_key(&(claim.volume.clone(), claim.node))
         };
         let due: Vec<_> = store.view().claims.values().filter(is_due).cloned().collect();

@@ -1,11 +1,13 @@
-//! Requests for standby copies that are updated in a staging directory, so that their last complete version stays intact.
+//! Requests for standby copies that are updated in a staging directory, so that their last complete version stays intact, and for
+//! the handover to them.
 
 use swarm_domain::volume::data_set::VolumeDataSetId;
-use swarm_domain::{NodeId, Timestamp};
+use swarm_domain::volume::fault::VolumeFault;
+use swarm_domain::{NodeId, Task, TaskState, Timestamp};
 use swarm_transport::TunnelError;
 use swarm_wire::node::tunnel_request::Kind as Request;
 use swarm_wire::node::volume_frame::Kind as Frame;
-use swarm_wire::node::{TunnelRequest, VolumeAdoption, VolumeEnd, VolumePass};
+use swarm_wire::node::{TunnelRequest, VolumeAdoption, VolumeEnd, VolumePass, WriterStop};
 
 use super::{TransferProgress, VolumeTransfer, encoded};
 use crate::tunnels::NodeTunnels;
@@ -49,6 +51,26 @@ impl NodeTunnels {
         self.open(node, TunnelRequest { kind: Some(Request::VolumeAdoption(wanted)) })
             .await
             .map(drop)
+    }
+
+    /// Has a node stop tasks because of a fault of their volume, even if it cannot take new assignments. It reports their end
+    /// as usual.
+    ///
+    /// # Errors
+    /// Fails if the node is unreachable; the error names the node.
+    pub async fn stop_writers(
+        &self,
+        node: NodeId,
+        tasks: &[&Task],
+        fault: VolumeFault,
+    ) -> Result<(), TunnelError> {
+        let unacknowledged = tasks.iter().filter(|it| it.status.state <= TaskState::Assigned);
+        let wanted = WriterStop {
+            tasks: tasks.iter().map(|it| it.id.encode()).collect(),
+            unacknowledged: unacknowledged.map(|it| it.id.encode()).collect(),
+            kill: !fault.has_all_writes(),
+        };
+        self.open(node, TunnelRequest { kind: Some(Request::WriterStop(wanted)) }).await.map(drop)
     }
 }
 

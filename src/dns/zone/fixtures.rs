@@ -133,6 +133,7 @@ pub(crate) fn set() -> AssignmentSet {
             stack: None,
             hostname_pattern: None,
             is_secondary: false,
+            is_at_most_once: false,
             traffic: None,
             rules: Vec::new(),
         })));
@@ -143,12 +144,8 @@ pub(crate) fn set() -> AssignmentSet {
         Endpoint { serving: false, ..endpoint(13, Slot::Number(3), "10.1.0.13") },
     ];
     service(one, 1, "Web", web);
-    service(
-        one,
-        2,
-        "idle",
-        vec![Endpoint { serving: false, ..endpoint(14, Slot::Number(1), "10.1.0.14") }],
-    );
+    let idle = Endpoint { serving: false, ..endpoint(14, Slot::Number(1), "10.1.0.14") };
+    service(one, 2, "idle", vec![idle]);
     service(two, 3, "db", vec![endpoint(15, Slot::Node(ME), "10.2.0.15")]);
     local_task(&mut set, 20, &[(one, "10.1.0.20")]);
     local_task(&mut set, 21, &[(two, "10.2.0.21")]);

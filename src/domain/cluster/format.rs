@@ -230,6 +230,8 @@ impl Format {
     /// A secret stays protected after its use as an admin's credentials, and a stack records who has set its variables and the
     /// retentions of its backups. A set value records whether it is a deployer's.
     pub const ADMIN_OWNERSHIP: Self = Self(9);
+    /// Nodes report the faults of volumes and the shutdown of their hosts, and a standby copy has a serial.
+    pub const VOLUME_FAULTS: Self = Self(9);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(9);
 

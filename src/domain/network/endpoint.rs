@@ -30,6 +30,9 @@ pub struct EndpointSet {
     pub hostname_pattern: Option<Arc<str>>,
     /// Whether the tasks have another network as their primary one, which traffic should use where it can.
     pub is_secondary: bool,
+    /// Whether the tasks must never run twice, so that nodes do not respond to one that has been removed.
+    #[serde(skip)]
+    pub is_at_most_once: bool,
     /// Additional DNS names of the service in this network.
     pub aliases: Vec<String>,
     /// The service's DNS names (its name or aliases, in lower case) that resolve to all its started tasks, whether or not
@@ -293,6 +296,7 @@ impl EndpointSet {
             && self.stack == next.stack
             && self.hostname_pattern == next.hostname_pattern
             && self.is_secondary == next.is_secondary
+            && self.is_at_most_once == next.is_at_most_once
             && self.aliases == next.aliases
             && self.not_ready_names == next.not_ready_names
             && self.ports == next.ports

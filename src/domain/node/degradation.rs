@@ -8,10 +8,13 @@ use super::{Availability, Description, Node, Reachability};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DegradationKind {
-    /// The host is short of a resource. Tasks may still start, so the node gets those that no other node can take.
+    /// The host is short of a resource, or has a fault that affects only some tasks. Tasks may still start, so the node gets
+    /// those that no other node can take.
     Shortage,
     /// The container engine does not respond.
     NoEngine,
+    /// The host is shutting down, and hands over its volumes with failover or its part in their leases.
+    ShuttingDown,
     /// Another fault keeps all tasks from starting.
     #[serde(other)]
     Unusable,
@@ -43,7 +46,7 @@ impl DegradationKind {
     pub const fn effect(self) -> &'static str {
         match self {
             Self::Shortage => "gets only tasks that can run nowhere else",
-            Self::NoEngine | Self::Unusable => "cannot run tasks",
+            Self::NoEngine | Self::ShuttingDown | Self::Unusable => "cannot run tasks",
         }
     }
 }
@@ -59,6 +62,12 @@ impl Node {
     #[must_use]
     pub fn has_lost_engine(&self) -> bool {
         self.degradation() == Some(DegradationKind::NoEngine)
+    }
+
+    /// Whether the node has last reported that its host is shutting down.
+    #[must_use]
+    pub fn is_shutting_down(&self) -> bool {
+        self.degradation() == Some(DegradationKind::ShuttingDown)
     }
 
     /// Whether the node is short of a resource, and so is the last choice for a task or a volume.

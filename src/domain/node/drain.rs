@@ -58,11 +58,19 @@ pub struct RemainingManagerCounts {
     pub reachable_others: usize,
 }
 
+impl RemainingManagerCounts {
+    /// Whether the other managers can elect a leader.
+    #[must_use]
+    pub const fn have_quorum(self) -> bool {
+        self.reachable_others > self.total / 2
+    }
+}
+
 /// Returns the message for a node that a drain has emptied, with a warning if the other managers have no quorum without
 /// the node. `managers` is `None` for a worker.
 #[must_use]
 pub fn drained_message(node: &str, managers: Option<RemainingManagerCounts>) -> String {
-    match managers.filter(|it| it.reachable_others < it.total / 2 + 1) {
+    match managers.filter(|it| !it.have_quorum()) {
         Some(RemainingManagerCounts { total, .. }) => format!(
             "{node} is drained, but it is one of {total} managers and the others have no \
              quorum without it: while its host is off, running tasks continue but the swarm \

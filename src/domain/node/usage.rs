@@ -10,6 +10,9 @@ use crate::service::VersionNumber;
 use crate::{Labels, NodeId, ServiceId, TaskId, Timestamp};
 use series::{RequestCounts, UsagePoint};
 
+/// The free space in bytes below which a disk counts as full. The Raft log also stops accepting writes at this point.
+pub const DISK_FULL_THRESHOLD: u64 = 64 << 20;
+
 /// The resource usage of a machine or task. `memory` and `pids` are current values, `nano_cpus` is
 /// an average, and all others are totals since the start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

@@ -171,17 +171,26 @@ pub struct StandbyCopy {
     pub error: String,
     /// Whether the copy is kept for automatic failover, which then chooses its node and updates it.
     pub is_for_failover: bool,
-    /// If the copy was made after the source had stopped its writers for a shutdown: the time that the source gave for that.
-    pub after_shutdown: Option<Timestamp>,
+    /// If the copy was made for a handover, after the writers had stopped: the time that identifies their stop.
+    pub after_stop: Option<Timestamp>,
     /// Whether the copy could not take over, so that the volume's writers run without a lease.
     pub is_withdrawn: bool,
+    /// The number that the source has stored beside the volume when it sent this copy; 0 if it stored none. It grows with each
+    /// update, so a source with a lower one has lost writes that this copy has.
+    pub serial: u64,
 }
 
 impl StandbyCopy {
     /// Whether the copy has every write of a node that is shutting down, or has done so.
     #[must_use]
     pub fn has_last_writes_of(&self, source: &Node) -> bool {
-        self.after_shutdown.is_some() && self.after_shutdown == source.writers_stopped_at()
+        self.after_stop.is_some() && self.after_stop == source.writers_stopped_at()
+    }
+
+    /// Returns what remains of the standby copy once the copy on `node` is the current one, of which it knows no serial.
+    #[must_use]
+    pub fn for_data_on(&self, node: NodeId) -> Option<Self> {
+        (self.node != node).then(|| Self { serial: 0, after_stop: None, ..self.clone() })
     }
 
     /// Whether the standby copy is due for its next update.
@@ -295,7 +304,7 @@ impl VolumeClaim {
             generation: self.generation.saturating_add(1),
             since: at.max(self.since),
             detached: false,
-            standby: self.standby.clone().filter(|it| it.node != node.id),
+            standby: self.standby.as_ref().and_then(|it| it.for_data_on(node.id)),
             switch: None,
             presence: VolumeExistenceCertainty::Used,
             superseded,

@@ -104,6 +104,8 @@ pub struct TaskVolume {
     pub must_exist: bool,
     /// The lineage that the node records for the volume when the task starts.
     pub lineage: VolumeLineage,
+    /// The [serial](super::claim::StandbyCopy::serial) that the volume must have reached for the task to start.
+    pub serial: u64,
 }
 
 #[cfg(test)]

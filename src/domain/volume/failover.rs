@@ -133,6 +133,12 @@ impl FailoverRecord {
         seconds_rounded_up(self.fenced_at.unwrap_or(self.at).since(self.copied))
     }
 
+    /// Whether the standby copy had every write, because it was made after the writers had stopped.
+    #[must_use]
+    pub fn is_lossless(&self) -> bool {
+        self.missing_seconds() == 0
+    }
+
     /// The age of the standby copy when the node was found to be down, in seconds and rounded up.
     #[must_use]
     pub fn copy_age_seconds(&self) -> u64 {

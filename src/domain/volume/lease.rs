@@ -28,6 +28,15 @@ pub enum FencingMode {
 }
 
 impl FencingMode {
+    /// The standby node that renews the lease, if any.
+    #[must_use]
+    pub const fn standby(self) -> Option<NodeId> {
+        match self {
+            Self::Standby(node) => Some(node),
+            Self::Leader | Self::NoSuccessor => None,
+        }
+    }
+
     /// Returns the mode of a task, given what the caller knows of its node's volumes and exemptions; `None` if it may run twice.
     pub fn of_task(
         task: &Task,

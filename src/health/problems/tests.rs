@@ -235,9 +235,9 @@ fn alarms_about_copies_and_images_belong_to_the_lost_host() {
     let mut fixture = Fixture::with_database(&json!({}));
     fixture.claim(|claim| {
         claim.standby = Some(StandbyCopy { node: node_id(3), ..StandbyCopy::default() });
-        let (at, from_host) = (at(90), "n3".to_owned());
+        let (copied, at, from_host) = (at(80), at(90), "n3".to_owned());
         claim.last_failover =
-            Some(FailoverRecord { at, from_host, copied: at, lost_at: at, fenced_at: None });
+            Some(FailoverRecord { at, from_host, copied, lost_at: at, fenced_at: None });
     });
     let image = cluster_image("shop/web", "1", &[1, 3]);
     fixture.state.cluster_images.insert(image.id(), Arc::new(image));

@@ -96,6 +96,7 @@ fn set() -> AssignmentSet {
         stack: None,
         hostname_pattern: None,
         is_secondary: false,
+        is_at_most_once: false,
         traffic: None,
         rules: Vec::new(),
     })));
@@ -488,8 +489,8 @@ fn incremental_plan_equals_a_plan_from_kernel_state() {
         assert_eq!(plan(&next, &kernel), [], "step {step}");
         let (anew, mut fragments) = (desired(&set, node(1)), next.fragments.clone());
         // A node that has just started remembers no ended tasks.
-        for addr in &next.gone {
-            fragments.remove(&RulesetFragmentKey::RemovedTask(*addr));
+        for task in &next.gone {
+            fragments.remove(&RulesetFragmentKey::RemovedTask(task.addr));
         }
         assert_eq!(crate::rules::transaction(&anew.fragments, &fragments), "");
         before = next;
@@ -513,8 +514,13 @@ fn removed_address_is_remembered_until_it_is_reassigned() {
     let before = desired(&both, node(1));
     assert!(before.gone.is_empty());
     let lost = before.next(&of(&[0]), node(1), local);
-    assert_eq!(lost.gone, [std::net::Ipv4Addr::new(10, 200, 0, 12)]);
+    let addr = std::net::Ipv4Addr::new(10, 200, 0, 12);
+    assert_eq!(lost.gone, [crate::desired::RemovedTask { addr, is_at_most_once: false }]);
     assert_eq!(lost.next(&of(&[0]), node(1), local).gone, lost.gone);
+    let (mut once, web) = (both.clone(), both.endpoints.values().next().unwrap());
+    let web = EndpointSet { is_at_most_once: true, ..EndpointSet::clone(web) };
+    once.insert(AssignmentItem::Endpoints(Arc::new(web)));
+    assert!(desired(&once, node(1)).next(&of(&[0]), node(1), local).gone[0].is_at_most_once);
     assert!(lost.next(&both, node(1), local).gone.is_empty(), "it is back");
     let mut without = of(&[0]);
     Arc::make_mut(&mut without.items).retain(|_, item| !matches!(item, AssignmentItem::Network(_)));

@@ -18,7 +18,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use swarm_domain::network::nat::TUNNEL_ADDRESS_RANGES;
 use swarm_domain::volume::lease::LEASE_PORT;
 
-use super::super::desired::{DesiredNetworkState, DesiredOverlayNetwork, ServiceKey};
+use super::super::desired::{DesiredNetworkState, DesiredOverlayNetwork, RemovedTask, ServiceKey};
 use super::super::plan::{WIREGUARD_INTERFACE, bridge_name, hex, mac_of, vxlan_name};
 use super::super::policy::FIXED as POLICY;
 use super::super::probe::PROBE_MARK;
@@ -70,6 +70,7 @@ const SETS: &str = "\tcounter led { }
 	set here { type ipv4_addr; }
 	set virtual { type ipv4_addr; }
 	set gone { type ipv4_addr; }
+	set fenced { type ipv4_addr; }
 	set returned { type ipv4_addr; flags dynamic,timeout; timeout 10m; gc-interval 5m; size 8192; }
 	set unready { type ipv4_addr; }
 	set in_use { type ipv4_addr; flags dynamic,timeout; timeout 10s; gc-interval 30s; size 8192; }
@@ -159,7 +160,8 @@ fn nat_chains(dns_port: u16) -> String {
 
 /// The chains that filter packets. A client of a removed task gets a reset or an ICMP error, regardless of connection
 /// tracking. So does its server, unless the address has opened a connection since (`@returned`): the task then still runs, or
-/// the address belongs to a new one of which this node has not heard.
+/// the address belongs to a new one of which this node has not heard. A removed task that must never run twice (`@fenced`) may
+/// have a successor, so it opens no connection.
 ///
 /// `filt_fwd` counts the first packets of clients to published ports, before other programs filter
 /// them. It also clamps the TCP MSS to the bridge's MTU: a container keeps the MTU that it started with, and path MTU discovery
@@ -201,6 +203,7 @@ fn filter_chains(dns_port: u16) -> String {
 		ip daddr @gone jump removed
 		jump judge
 		ct state established,related accept
+		ip saddr @fenced iifname @bridges drop
 		ip saddr @gone iifname @bridges ct state new update @returned {{ ip saddr }}
 		iifname @bridges ct state invalid drop
 		oifname @bridges ct state invalid drop
@@ -354,8 +357,11 @@ pub(crate) fn node(desired: &DesiredNetworkState) -> RulesetFragment {
 }
 
 /// Builds the nftables ruleset fragment that rejects traffic to the IP address of a removed task.
-pub(crate) fn removed_task(addr: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> RulesetFragment {
-    let mut fragment = RulesetFragment::default();
+pub(crate) fn removed_task(task: RemovedTask, ipv6: Option<Ipv6Addr>) -> RulesetFragment {
+    let (mut fragment, addr) = (RulesetFragment::default(), task.addr);
+    if task.is_at_most_once {
+        fragment.member("inet swarm fenced", addr.to_string());
+    }
     fragment.member("inet swarm gone", addr.to_string());
     ipv6.iter().for_each(|addr| fragment.member("inet swarm gone6", addr.to_string()));
     fragment

@@ -74,7 +74,8 @@ fn external_endpoints_are_reached_on_their_own_port() {
 fn task_changes_use_netlink_instead_of_nft() {
     let fragment = |last: u8| {
         let addr = [10, 0, 0, last].into();
-        only(RulesetFragmentKey::RemovedTask(addr), removed_task(addr, "fd00:1::7".parse().ok()))
+        let task = crate::desired::RemovedTask { addr, is_at_most_once: false };
+        only(RulesetFragmentKey::RemovedTask(addr), removed_task(task, "fd00:1::7".parse().ok()))
     };
     let is_batch =
         |old: &RulesetFragments, new: &RulesetFragments| steps(old, new).batch().is_some();

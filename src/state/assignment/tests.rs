@@ -431,6 +431,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             stack: None,
             hostname_pattern: None,
             is_secondary: false,
+            is_at_most_once: false,
             traffic: None,
             rules: Vec::new(),
         })),

@@ -373,6 +373,7 @@ fn endpoint_set(
         stack: Some(stack_of(&spec.labels).to_owned()),
         hostname_pattern: names::hostname_pattern(spec).map(Into::into),
         is_secondary: false,
+        is_at_most_once: spec.is_once(),
         aliases,
         not_ready_names: not_ready_names::read(&spec.labels),
         mode: spec.endpoint_mode(),

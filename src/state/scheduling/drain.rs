@@ -12,9 +12,10 @@ use swarm_domain::node::{Availability, Reachability};
 use swarm_domain::service::disruption::unsatisfiable_budget_message;
 use swarm_domain::task::Slot;
 use swarm_domain::task::eviction::EvictionReason;
-use swarm_domain::{Node, NodeId, Task};
+use swarm_domain::{Node, NodeId, Task, VolumeClaim};
 
 use crate::State;
+use crate::volumes::failover::FailoverGroup;
 
 /// What happens to one task when its node is drained or otherwise updated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +60,10 @@ impl State {
         let completion = if is_down {
             Some(down_message(&node.title()))
         } else {
-            let is_empty = !tasks.iter().any(|it| is_left(&it.task));
+            let is_pending = |it: &TaskRelocation| {
+                is_left(&it.task) || it.outcome == TaskRelocationOutcome::WaitsForReplacement
+            };
+            let is_empty = !tasks.iter().any(is_pending);
             is_empty.then(|| drained_message(&node.title(), self.managers_without(node)))
         };
         Some(NodeDrainProgress { tasks, completion })
@@ -146,6 +150,13 @@ impl State {
         }
     }
 
+    fn is_handed_over(&self, claim: &VolumeClaim) -> bool {
+        let group = FailoverGroup::of(self, claim.node, &claim.volume);
+        group.is_some_and(|it| {
+            it.plan(self.clock).is_ok() && it.standby().is_some_and(|it| it.error.is_empty())
+        })
+    }
+
     fn outcome_after_stop(&self, task: &Task, replacement: Option<&Task>) -> OutcomeWithReason {
         if matches!(task.slot, Slot::Node(_)) {
             let reason = "a global service has one task for each eligible node";
@@ -164,6 +175,11 @@ impl State {
             return (TaskRelocationOutcome::Moves, String::new());
         }
         match self.data_away(replacement) {
+            Some((claim, _)) if self.is_handed_over(&claim) => {
+                let reason =
+                    format!("the volume {} is being handed over to its standby node", claim.volume);
+                (TaskRelocationOutcome::WaitsForReplacement, reason)
+            }
             Some((claim, _)) => {
                 let (volume, host) = (&claim.volume, &claim.host);
                 let copy = self.volume_reference(claim.node, volume);

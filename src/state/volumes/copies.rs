@@ -70,6 +70,12 @@ impl CurrentVolumeCopy {
         self.claims.iter().find_map(|it| it.standby.as_ref())
     }
 
+    /// The serial that this copy must have reached, because its standby copy has; 0 if none is known.
+    #[must_use]
+    pub fn serial(&self) -> u64 {
+        self.standby().map_or(0, |it| it.serial)
+    }
+
     /// Whether this copy of the volume is being moved or restored, so that tasks may not use it now.
     #[must_use]
     pub fn is_in_maintenance(&self) -> bool {

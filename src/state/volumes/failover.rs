@@ -1,13 +1,15 @@
 //! Decides the automatic failover of volumes: where their standby copy is, when it is updated, and whether and when it
-//! takes the place of the copy on a lost node.
+//! takes the place of the copy on a lost node. A node that is up gives its volumes away in a `handover`.
 //!
 //! The volumes of a [`VolumeGroup`] have their standby copies on one node and of one point in time, and fail over together.
 //! The decision moves only the data. The planner's fence (`planner/fence`) also holds back the next task of each slot.
 
 mod attempts;
 mod fencing;
-mod lost_engine;
+mod first_copy;
+mod handover;
 mod obstacle;
+mod readiness;
 mod standby_node;
 mod withdrawal;
 
@@ -16,11 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::attempts::{StandbyAttempts, StandbyUpdate};
+pub use self::handover::HandoverCause;
 pub use self::obstacle::FailoverObstacle;
 use swarm_domain::node::{Reachability, UnreachableReason};
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::{StandbyCopy, VolumeExistenceCertainty};
 use swarm_domain::volume::failover::{FailoverPolicy, seconds_rounded_up};
+use swarm_domain::volume::fault::{DiskFault, VolumeFault};
 use swarm_domain::volume::mount::NodeBoundVolume;
 use swarm_domain::{Format, Node, NodeId, ServiceSpec, Timestamp, VolumeClaim};
 
@@ -31,9 +35,6 @@ use crate::State;
 
 /// How long a volume waits for a host that was shut down before its standby copy had the last writes.
 const REBOOT_GRACE: Duration = Duration::from_secs(300);
-
-/// How long a volume whose writers have ended waits for the engine of its node.
-const ENGINE_GRACE: Duration = Duration::from_secs(30);
 
 /// The volumes of one node that fail over together.
 #[derive(Clone, Debug)]
@@ -59,6 +60,8 @@ pub enum FailoverStep {
     ReinstateStandby,
     /// Send the changes to the standby node, or to a node that is to replace it.
     UpdateStandby(StandbyUpdate),
+    /// Have the node stop the writers, so that the standby copies can take over.
+    StopWriters(VolumeFault),
     /// Make the standby copies the current ones.
     FailOver(FailoverPlan),
 }
@@ -70,15 +73,17 @@ pub struct FailoverPlan {
     pub to: NodeId,
     /// The point in time whose data the standby copies have.
     pub copied: Timestamp,
-    /// When the node with the current copies was found to be down, or last reached the standby node; the present time if
-    /// it is up or was removed.
+    /// When the writers ended, if that is known. Otherwise, when their node was found to be down or last reached the standby
+    /// node; the present time if it is up or was removed.
     pub lost_at: Timestamp,
     /// The time by which all writers on the lost node have certainly stopped.
     pub fenced_at: Timestamp,
     /// For how long the lost node must have been absent while the leader and the standby node were there.
     pub delay: Duration,
-    /// The earliest time of the failover.
-    pub not_before: Timestamp,
+    /// The earliest time of the failover; `None` while a handover waits for the writers to stop, or for their last writes.
+    pub not_before: Option<Timestamp>,
+    /// Whether the standby copies have every write.
+    pub is_lossless: bool,
 }
 
 impl FailoverPlan {
@@ -86,6 +91,10 @@ impl FailoverPlan {
     #[must_use]
     pub fn missing_seconds(&self) -> u64 {
         seconds_rounded_up(self.fenced_at.since(self.copied))
+    }
+
+    fn is_due(&self, now: Timestamp) -> bool {
+        self.not_before.is_some_and(|at| at <= now)
     }
 }
 
@@ -183,11 +192,10 @@ impl<'a> FailoverGroup<'a> {
         self.claims().all(|it| it.standby.as_ref().is_some_and(is_same)).then_some(first.copied)
     }
 
-    /// Whether the node with the current copies is down or was removed, or cannot restart their writers for lack of an engine.
+    /// Whether the node with the current copies is down or was removed.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.state.node(self.node).is_none_or(|it| down_since(it).is_some())
-            || self.waits_for_engine_since().is_some()
     }
 
     /// Whether the volumes are not ready for standby copies: they are yet to be created, or are being moved or restored.
@@ -212,13 +220,8 @@ impl<'a> FailoverGroup<'a> {
         if self.uncertainty().is_some() {
             return FailoverStep::Wait;
         }
-        if self.is_lost() {
-            let plan = self.plan(now).ok().filter(|it| it.not_before <= now);
-            let last_update = || self.last_update().map(FailoverStep::UpdateStandby);
-            return plan
-                .map(FailoverStep::FailOver)
-                .or_else(last_update)
-                .unwrap_or(FailoverStep::Wait);
+        if let Some(step) = self.failover_step(now) {
+            return step;
         }
         let Some(policy) = self.policy() else {
             return self.standby().map_or(FailoverStep::Wait, |_| FailoverStep::RemoveStandby);
@@ -239,14 +242,54 @@ impl<'a> FailoverGroup<'a> {
                 StandbyUpdate { to: other.id, pulls_images: true, replaces: Some(node.id) };
             return FailoverStep::UpdateStandby(update);
         }
+        if node.status.reachability != Reachability::Reachable
+            || node.is_shutting_down()
+            || self.awaits_superseded_marker(node)
+        {
+            return FailoverStep::Wait;
+        }
+        let update = attempts.update_of(node.id, now);
+        if self.awaits_last_writes() {
+            // The service is down meanwhile. Its task will pull what is missing.
+            return FailoverStep::UpdateStandby(StandbyUpdate { pulls_images: false, ..update });
+        }
         // A copy from the future is due too: the leader's clock was set back.
-        let is_old =
-            self.copied().is_none_or(|at| now.since(at).max(at.since(now)) >= policy.every);
-        let is_due = self.writers_stopped_at().map_or(is_old, |_| !self.has_last_writes());
-        if is_due && node.status.reachability == Reachability::Reachable {
-            return FailoverStep::UpdateStandby(attempts.update_of(node.id, now));
+        let is_due = self.copied().map_or_else(
+            || !self.is_initializing(now),
+            |at| now.since(at).max(at.since(now)) >= policy.every,
+        );
+        if is_due && !self.has_last_writes() {
+            return FailoverStep::UpdateStandby(update);
         }
         FailoverStep::Wait
+    }
+
+    /// Returns the step for volumes that must leave their node; `None` if their standby copies are kept up as usual.
+    fn failover_step(&self, now: Timestamp) -> Option<FailoverStep> {
+        let cause = self.handover_cause();
+        if !self.is_lost() && cause.is_none() {
+            return None;
+        }
+        match (self.plan(now), cause) {
+            (Ok(plan), _) if plan.is_due(now) => Some(FailoverStep::FailOver(plan)),
+            (Ok(_), Some(HandoverCause::Fault(fault))) if self.has_writing_task() => {
+                Some(FailoverStep::StopWriters(fault))
+            }
+            (_, Some(cause)) if cause.allows_updates() => None,
+            (_, Some(_) | None) => Some(FailoverStep::Wait),
+        }
+    }
+
+    /// Whether a node has an earlier copy of the same data that it is about to mark as superseded. Until then, an update would
+    /// keep that copy under another name.
+    fn awaits_superseded_marker(&self, node: &Node) -> bool {
+        let data = self.state.data();
+        self.copies().iter().any(|copy| {
+            let earlier = data.superseded(node.id, copy.volume());
+            let reported = data.reported(node.id, copy.volume());
+            earlier.is_some_and(|it| it.data_set.is_some() && it.data_set == copy.data_set())
+                && reported.is_some_and(|it| it.marker.is_none() && !it.empty)
+        })
     }
 
     /// Plans the failover of the group. While its node is up, the result tells what a loss at this moment would lead to.
@@ -267,7 +310,7 @@ impl<'a> FailoverGroup<'a> {
         let copied = self.copied().filter(|_| self.has_copies_on(to.id));
         let copied = copied.ok_or_else(|| FailoverObstacle::NoCopy(to.title()))?;
         let plan = self.schedule(to, copied, now)?;
-        let age = plan.lost_at.since(copied);
+        let age = self.copy_age(copied, plan.lost_at);
         if age > policy.max_age {
             return Err(FailoverObstacle::TooOld {
                 host: to.title(),
@@ -275,13 +318,24 @@ impl<'a> FailoverGroup<'a> {
                 max_age: policy.max_age,
             });
         }
-        if standby.is_withdrawn
-            && self.writing_tasks().next().is_some()
-            && self.state.node(self.node).is_some()
-        {
+        // A node that is up stops its writers on request, without a lease.
+        let needs_lease = self.has_writing_task() && self.handover_cause().is_none();
+        if standby.is_withdrawn && needs_lease && self.state.node(self.node).is_some() {
             return Err(FailoverObstacle::Withdrawn(to.title()));
         }
         Ok(plan)
+    }
+
+    /// The age of the standby copies at a time. They do not age while nobody can write.
+    fn copy_age(&self, copied: Timestamp, at: Timestamp) -> Duration {
+        let ends = self.disks_dead_since().into_iter().chain(self.writers_ended_at());
+        ends.fold(at, Timestamp::min).since(copied)
+    }
+
+    /// Since when no disk of the volumes has completed a write, according to the last report of their node.
+    fn disks_dead_since(&self) -> Option<Timestamp> {
+        let probes = self.copies().iter().map(|it| self.state.data().dead_disk(it));
+        probes.collect::<Option<Vec<_>>>()?.into_iter().map(|it| it.since).max()
     }
 
     /// Determines the times of a failover to the node `to`.
@@ -291,53 +345,47 @@ impl<'a> FailoverGroup<'a> {
         copied: Timestamp,
         now: Timestamp,
     ) -> Result<FailoverPlan, FailoverObstacle> {
-        let at_once = |at| FailoverPlan {
+        let is_lossless = self.has_last_writes();
+        let ended_at = if is_lossless { Some(copied) } else { self.writers_ended_at() };
+        // Without the last writes, the loss is never stated as none.
+        let least = if is_lossless { copied } else { copied.after(Duration::from_secs(1)) };
+        let last_write = |bound: Timestamp| ended_at.map_or(bound, |at| at.min(bound)).max(least);
+        let at_once = FailoverPlan {
             to: to.id,
             copied,
-            lost_at: at,
-            fenced_at: at,
+            lost_at: last_write(now),
+            fenced_at: last_write(now),
             delay: Duration::ZERO,
-            not_before: Timestamp::default(),
+            not_before: Some(Timestamp::default()),
+            is_lossless,
         };
         // Removing a node is the user's statement that it is switched off.
-        let Some(source) = self.state.node(self.node) else { return Ok(at_once(now)) };
-        if self.has_last_writes() {
-            return Ok(at_once(copied));
+        let Some(source) = self.state.node(self.node) else { return Ok(at_once) };
+        if let Some(cause) = self.handover_cause() {
+            // A node that is up would have reported that a hung disk works again. A failing one may complete some writes.
+            let is_hung = cause == HandoverCause::Fault(VolumeFault::Disk(DiskFault::Hung));
+            let end = last_write(self.disks_dead_since().filter(|_| is_hung).unwrap_or(now));
+            let not_before = self.handover_time(source, cause);
+            return Ok(FailoverPlan { lost_at: end, fenced_at: end, not_before, ..at_once });
         }
-        if let Some(lost_at) = self.waits_for_engine_since() {
-            let not_before = lost_at.max(source.status.since).after(ENGINE_GRACE);
-            return Ok(FailoverPlan { lost_at, not_before, ..at_once(now) });
+        if is_lossless {
+            return Ok(at_once);
         }
         let down_since = down_since(source).unwrap_or(now);
         let fencing = self.fencing(source, to)?;
         let lost_at = down_since.max(fencing.renewed_at.min(now));
         let is_rebooting = source.status.reason() == Some(UnreachableReason::Left)
-            && self.writers_stopped_at().is_some();
+            && source.writers_stopped_at().is_some()
+            && !self.has_writing_task();
         let delay = if is_rebooting { fencing.delay.max(REBOOT_GRACE) } else { fencing.delay };
-        // While the standby node was away too, the fault may have been the managers' own.
-        let not_before = lost_at.max(to.status.since).after(delay);
         Ok(FailoverPlan {
-            to: to.id,
-            copied,
-            lost_at,
-            fenced_at: lost_at.after(fencing.delay),
+            lost_at: last_write(lost_at),
+            fenced_at: last_write(lost_at.after(fencing.delay)),
             delay,
-            not_before,
+            // While the standby node was away too, the fault may have been the managers' own.
+            not_before: Some(lost_at.max(to.status.since).after(delay)),
+            ..at_once
         })
-    }
-
-    /// When the group's node stopped its writers for a shutdown, provided that no task can have written since.
-    #[must_use]
-    pub fn writers_stopped_at(&self) -> Option<Timestamp> {
-        let stopped_at = self.state.node(self.node)?.writers_stopped_at()?;
-        self.writing_tasks().next().is_none().then_some(stopped_at)
-    }
-
-    fn has_last_writes(&self) -> bool {
-        let standby = self.standby();
-        let source = self.state.node(self.node);
-        self.writers_stopped_at().is_some()
-            && standby.zip(source).is_some_and(|(it, source)| it.has_last_writes_of(source))
     }
 
     /// Checks that the group's services can leave their node, and that a disconnected node would stop those that write.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use swarm_domain::task::Slot;
 use swarm_domain::volume::VolumeNodeUnavailableReason;
+use swarm_domain::volume::fault::VolumeFault;
 use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use swarm_domain::{Node, NodeId, ServiceSpec};
 
@@ -54,6 +55,8 @@ pub enum VolumePlacementError {
     Maintenance(CurrentVolumeCopy),
     /// The node that should hold the task's volume no longer has that volume.
     Missing(CurrentVolumeCopy),
+    /// The node has the volume, but reports a fault of it.
+    Fault(CurrentVolumeCopy, VolumeFault),
     /// The cluster was restored, and a newer copy of a volume exists or may exist.
     Uncertain(ClaimUncertainty),
     /// Two volumes of the task are on different nodes.
@@ -88,6 +91,9 @@ fn obstacle_of(
 ) -> Option<VolumePlacementError> {
     if copy.is_in_maintenance() {
         return Some(VolumePlacementError::Maintenance(copy.clone()));
+    }
+    if let Some(fault) = data.fault(copy) {
+        return Some(VolumePlacementError::Fault(copy.clone(), fault));
     }
     if data.is_missing(copy) {
         return Some(VolumePlacementError::Missing(copy.clone()));

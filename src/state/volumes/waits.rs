@@ -28,6 +28,7 @@ impl VolumePlacementError {
                 format!("volume {} is being {work}", copy.volume())
             }
             Self::Missing(copy) => format!("{} gone from {}", copy.volume(), data.host(copy)),
+            Self::Fault(copy, fault) => format!("{} {fault}", data.title(copy)),
             Self::Uncertain(uncertainty) => uncertainty.text(data.state),
             Self::Split(one, other) => {
                 format!("data on both {} and {}", data.host(one), data.host(other))

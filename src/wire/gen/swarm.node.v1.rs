@@ -427,7 +427,7 @@ pub struct LineCall {
 pub struct TunnelRequest {
     #[prost(
         oneof = "tunnel_request::Kind",
-        tags = "1, 2, 3, 4, 20, 21, 22, 23, 5, 6, 7, 8, 9, 10, 30, 40, 58, 60, 65"
+        tags = "1, 2, 3, 4, 20, 21, 22, 23, 5, 6, 7, 8, 9, 10, 30, 40, 58, 60, 65, 66"
     )]
     pub kind: ::core::option::Option<tunnel_request::Kind>,
 }
@@ -475,6 +475,8 @@ pub mod tunnel_request {
         Blobs(super::BlobRequest),
         #[prost(message, tag = "65")]
         CsiPlugin(super::CsiPluginRequest),
+        #[prost(message, tag = "66")]
+        WriterStop(super::WriterStop),
     }
 }
 /// The bytes of a connection to the engine's socket.
@@ -632,6 +634,12 @@ pub struct VolumeSource {
     /// as in VolumeTarget: digests are cached, and a pass with `freeze` fails if a file changes
     #[prost(bool, tag = "3")]
     pub staged: bool,
+    /// the node refuses if the volume has a lower one
+    #[prost(uint64, tag = "4")]
+    pub serial: u64,
+    /// the node stores it after a pass with `freeze`; 0: none
+    #[prost(uint64, tag = "5")]
+    pub next_serial: u64,
 }
 /// The node takes a copy of a volume. The messages of the line are VolumeFrames.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1053,6 +1061,18 @@ pub struct VolumeSupersession {
     /// when it ceased to be the current one
     #[prost(uint64, tag = "3")]
     pub until: u64,
+}
+/// The node stops tasks whose volumes are to fail over, even if it cannot write its journal, and ends the line.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WriterStop {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub tasks: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// those of the tasks that the node may not know yet
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub unacknowledged: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// they could not stop in order
+    #[prost(bool, tag = "3")]
+    pub kill: bool,
 }
 /// From the node with the current copies of volumes to their standby node, in a LineFrame of a direct tunnel.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

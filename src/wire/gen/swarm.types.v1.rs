@@ -466,6 +466,9 @@ pub struct TaskVolume {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// format 9; of the standby copy
+    #[prost(uint64, tag = "5")]
+    pub serial: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskAddress {
@@ -779,10 +782,13 @@ pub struct VolumeStandby {
     pub for_failover: bool,
     /// format 7; 0: the source was writing
     #[prost(uint64, tag = "9")]
-    pub after_shutdown: u64,
+    pub after_stop: u64,
     /// format 8
     #[prost(bool, tag = "10")]
     pub withdrawn: bool,
+    /// format 9; 0: the source has stored none
+    #[prost(uint64, tag = "11")]
+    pub serial: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EndpointSet {
@@ -835,6 +841,8 @@ pub struct EndpointSet {
     /// the tasks have another primary network
     #[prost(bool, tag = "105")]
     pub is_secondary: bool,
+    #[prost(bool, tag = "106")]
+    pub is_at_most_once: bool,
 }
 /// How the reverse proxy on a caller's node forwards the calls to a service.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -15,6 +15,8 @@ from .finding import Finding
 # A host that is silent may be cut off and still confirm writes, so a report must include the time until its successor may start.
 # A copy is dated from the start of its update, but has the writes up to its end.
 MAX_OVERSTATEMENT_SECONDS = Seconds.FAILOVER + COPY_SECONDS + Seconds.ALLOWANCE
+# The faults after which the volume no longer has its rows, or cannot be read, however short they are.
+DESTROYS_VOLUME = {"host-reverted", "disk-failing", "datadisk-failing"}
 
 
 def check(history: History) -> Iterator[Finding]:
@@ -67,7 +69,7 @@ def _needless_loss(history: History, host: int, first: float, replaced: float) -
                                    if it.end - it.start > Seconds.ORDERLY_RETURN or not is_announced(without_shutdowns, it)))
     truths = (Truth(abrupt, it) for it in moments(history.start, replaced))
     lost_seconds = sum(not it.reaches_leader(host) or it.has(host, VOLUME_BROKEN) for it in truths)
-    if lost_seconds < Seconds.LEASE and not Truth(history, history.start, replaced).has(host, {"host-reverted"}):
+    if lost_seconds < Seconds.LEASE and not Truth(history, history.start, replaced).has(host, DESTROYS_VOLUME):
         return "the host was not lost for as long as a lease"
     disturbed = min([it.start for it in history.injections] + [it.start for it in history.commands])
     copied = disturbed - history.copy_interval - COPY_SECONDS - Seconds.ALLOWANCE

@@ -92,7 +92,7 @@ fn node_with_tasks_repairs_what_is_removed() {
 }
 
 #[test]
-fn node_whose_engine_lost_its_rules_gets_no_tasks_until_the_engine_restarts() {
+fn node_whose_engine_lost_its_rules_is_the_last_choice_until_the_engine_restarts() {
     let lab = Lab::cluster(2, 1);
     lab.web(1, "web", 2, &SITE_FLAGS);
     wait_until_served(&lab, 2);

@@ -111,6 +111,7 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
             stack: None,
             hostname_pattern: None,
             is_secondary: false,
+            is_at_most_once: false,
             traffic: None,
             rules: Vec::new(),
         })));

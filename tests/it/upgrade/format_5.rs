@@ -139,6 +139,7 @@ fn a_task_stores_the_data_sets_of_its_volumes() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "task").unwrap();
     let Object::Task(task) = object else { panic!("not a task") };
     let volume = TaskVolume {
+        serial: 0,
         name: "a".into(),
         data_set: data_set(),
         must_exist: true,

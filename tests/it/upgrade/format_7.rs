@@ -28,8 +28,7 @@ fn a_node_stores_its_replacement_hold() {
 
 #[test]
 fn a_standby_copy_stores_the_shutdown_that_it_follows() {
-    let standby =
-        Some(StandbyCopy { after_shutdown: Some(Timestamp(9)), ..StandbyCopy::default() });
+    let standby = Some(StandbyCopy { after_stop: Some(Timestamp(9)), ..StandbyCopy::default() });
     assert_encoding_ends_with(
         Object::Claim(Arc::new(VolumeClaim { standby, ..format_4_claim() })),
         &[0x48, 9],

@@ -323,6 +323,7 @@ fn endpoints() -> EndpointSet {
         stack: None,
         hostname_pattern: None,
         is_secondary: false,
+        is_at_most_once: false,
         traffic: None,
         rules: Vec::new(),
     }

@@ -155,8 +155,13 @@ fn task() -> impl Strategy<Value = Task> {
         let not_before = Timestamp(not_before);
         let data_set = VolumeDataSetId::new(VolumeDataOrigin::Copy, id.low_bytes());
         let lineage = [("db.1".to_owned(), Timestamp(since))].into_iter().collect();
-        let volume =
-            TaskVolume { name: "db".to_owned(), data_set, must_exist: spec % 2 == 0, lineage };
+        let volume = TaskVolume {
+            name: "db".to_owned(),
+            data_set,
+            must_exist: spec % 2 == 0,
+            lineage,
+            serial: spec,
+        };
         Task {
             id,
             meta,
@@ -559,7 +564,8 @@ fn standby() -> impl Strategy<Value = StandbyCopy> {
         host: error.to_uppercase(),
         engine: error.to_lowercase(),
         is_for_failover: rate % 2 == 0,
-        after_shutdown: (every % 2 == 1).then_some(Timestamp(every)),
+        serial: every,
+        after_stop: (every % 2 == 1).then_some(Timestamp(every)),
         is_withdrawn: copied % 2 == 1,
         error,
     })
@@ -731,6 +737,7 @@ fn endpoints() -> impl Strategy<Value = EndpointSet> {
                 stack: Some(String::new()),
                 hostname_pattern: Some("mq-#".into()),
                 is_secondary: true,
+                is_at_most_once: true,
                 traffic: None,
                 rules: vec!["deny any --to db:53/udp".parse().unwrap()],
             }

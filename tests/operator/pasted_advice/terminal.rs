@@ -338,6 +338,7 @@ impl Terminal for SimulatedTerminal {
             }
             "rotate-without" => return self.runtime.block_on(self.rotate_without(host())),
             "wipe" => return self.operator.wipe_blobs(host()),
+            "roll-back" => return cluster.roll_back(host()),
             "learner" => return self.runtime.block_on(self.add_learner(host())),
             "off" => Command::HostOff(host()),
             "on" => Command::HostOn(host()),

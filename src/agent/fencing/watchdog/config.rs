@@ -81,4 +81,7 @@ pub(crate) struct WriterConfig {
     pub(crate) timeout: Duration,
     /// Whether the task has been reported as running.
     pub(crate) is_running: bool,
+    /// Whether the leader has asked for that, whatever the lease.
+    #[serde(default)]
+    pub(crate) must_be_killed: bool,
 }

@@ -1,8 +1,8 @@
 //! Kills a task when its lease expires while the daemon and the watchdog both hang or are gone.
 //!
 //! The kernel's packet deadline does not stop writes to a mount, and the kernel has no timer that kills another process's
-//! container. So a shell sleeps until the deadline. It shares neither an executable nor a name with the daemon, and outlives a
-//! `pkill -9 -f swarm`. The deadline is in a file, through which a later watchdog takes over.
+//! container. So a shell sleeps until the deadline. It shares no executable, name or cgroup with the daemon, and outlives a
+//! `pkill -9 -f swarm` and a `systemctl kill swarm`. The deadline is in a file, through which a later watchdog takes over.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -49,7 +49,10 @@ impl KillTimer {
         let wanted = TimerState::Set(deadline, containers.clone());
         // A sleeping shell would not notice an earlier deadline.
         let is_earlier = matches!(self.state, TimerState::Set(known, _) if deadline < known);
-        self.shell.take_if(|it| is_earlier || !matches!(it.try_wait(), Ok(None)));
+        let is_running = self.shell.as_mut().is_some_and(|it| matches!(it.try_wait(), Ok(None)));
+        if is_earlier || !is_running {
+            self.shell = None;
+        }
         if self.state == wanted && self.shell.is_some() {
             return Ok(());
         }
@@ -95,6 +98,19 @@ impl KillTimer {
         let mut command = helper_process::detached("/bin/sh");
         command.args(["-c", r#"eval "$SCRIPT""#, "lease-timer"]).stdin(Stdio::piped());
         command.env("SCRIPT", SCRIPT).env("DEADLINE_FILE", &self.file);
-        command.envs(std::env::var_os("PATH").map(|it| ("PATH", it))).spawn()
+        let shell = command.envs(std::env::var_os("PATH").map(|it| ("PATH", it))).spawn()?;
+        shell.id().inspect(|pid| leave_daemon_cgroup(*pid));
+        Ok(shell)
+    }
+}
+
+/// Moves a process to the root of the hierarchies by which systemd tracks, freezes and limits a unit, so that it survives
+/// `systemctl kill swarm`. A host has only some of them, and a daemon in a container may write to none.
+fn leave_daemon_cgroup(pid: u32) {
+    for hierarchy in ["", "unified/", "systemd/", "freezer/", "pids/", "memory/"] {
+        let procs = format!("/sys/fs/cgroup/{hierarchy}cgroup.procs");
+        if let Ok(mut file) = std::fs::File::options().write(true).open(procs) {
+            io::Write::write_all(&mut file, pid.to_string().as_bytes()).ok();
+        }
     }
 }

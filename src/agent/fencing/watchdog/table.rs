@@ -136,7 +136,7 @@ impl VolumeLeaseTable {
 
     fn permit(&self, writer: &WriterConfig, before: WritePermit, now: Instant) -> WritePermit {
         match writer.mode {
-            _ if before == WritePermit::Killed => before,
+            _ if before == WritePermit::Killed || writer.must_be_killed => WritePermit::Killed,
             FencingMode::NoSuccessor => WritePermit::Unlimited,
             FencingMode::Leader if self.config.suspended_at.is_some() => WritePermit::Unlimited,
             FencingMode::Leader => {

@@ -96,7 +96,7 @@ impl<'a> VolumeConverter<'a> {
         let mut groups = self.failover_groups.iter();
         let group =
             groups.find(|it| it.node == row.node && it.volumes().contains(row.name.as_str()))?;
-        let reason = group.plan(self.now).err().map(|it| it.to_string());
+        let reason = group.readiness(self.now).err().map(|it| it.to_string());
         let max_age = group.policy()?.max_age.as_secs();
         Some(FailoverStatus {
             max_age,

@@ -31,20 +31,20 @@ pub(super) async fn run(
 ) -> Result<(), Error> {
     let to = update.to;
     let origin = ChangeOrigin::daemon();
-    let after_shutdown = group.writers_stopped_at();
-    let as_of = stage_all(app, key, group, update).await?;
+    let after_stop = group.handover_stop();
+    let (as_of, serial) = stage_all(app, key, group, update).await?;
     let Some(unfit) = update.replaces else {
         app.change(&origin, |read| {
             let now = find_unchanged(&read.view, key, group, to)?;
             let updated =
-                |it| StandbyCopy { copied: as_of, error: String::new(), after_shutdown, ..it };
+                |it| StandbyCopy { copied: as_of, error: String::new(), after_stop, serial, ..it };
             Ok(edit_standby(&read.view, &now, to, updated))
         })
         .await?;
         return install(app, group.copies(), to, as_of).await;
     };
     let decide = |state: &State| {
-        replacement_changes(state, &find_unchanged(state, key, group, unfit)?, to, as_of)
+        replacement_changes(state, &find_unchanged(state, key, group, unfit)?, to, as_of, serial)
     };
     let view = app.read_to_change().await?.view;
     decide(&view)?;
@@ -54,13 +54,13 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Stages a new version of all volumes of a group, and returns its point in time.
+/// Stages a new version of all volumes of a group, and returns its point in time and its serial.
 async fn stage_all(
     app: &App,
     key: &FailoverGroupKey,
     group: &FailoverGroup<'_>,
     StandbyUpdate { to, pulls_images, .. }: StandbyUpdate,
-) -> Result<Timestamp, Error> {
+) -> Result<(Timestamp, u64), Error> {
     let standby = group.standby().ok_or_else(changed_meanwhile)?;
     let (steps, _unread) = ProgressSender::new();
     let mut images = pulls_images.then(|| images_of(group.members()));
@@ -69,19 +69,30 @@ async fn stage_all(
         images: images.take().unwrap_or_default(),
         ..NodeToNodeVolumeTransfer::staged(app, copy, standby, steps.clone())
     };
-    let transfers: Vec<_> = group.copies().iter().map(transfer).collect();
+    let mut transfers: Vec<_> = group.copies().iter().map(transfer).collect();
+    // The last update of a handover needs none, and a full disk could not store it.
+    let is_last = group.handover_stop().is_some();
+    let serials = transfers.iter().map(|it| it.next_serial);
+    let next_serial = serials.max().filter(|_| !is_last).unwrap_or(0);
+    transfers.iter_mut().for_each(|it| it.next_serial = next_serial);
+    let known = group.copies().iter().map(CurrentVolumeCopy::serial).min();
+    let serial = next_serial.max(known.unwrap_or(0));
     let mut views = app.store()?.watch();
     let is_pointless = |view: &View| {
         let mut standbys =
             view.claims_on(key.node, &key.volume).filter_map(|it| it.standby.as_ref());
-        is_lost(view, key.node) || is_lost(view, to) || !standbys.any(|it| it.node == standby.node)
+        let mut faults = group.copies().iter().filter_map(|it| view.data().fault(it));
+        is_lost(view, key.node)
+            || is_lost(view, to)
+            || !standbys.any(|it| it.node == standby.node)
+            || faults.any(|it| !it.has_all_writes())
     };
     // A connection to a lost node takes a minute to time out, during which the containers would stay paused.
     tokio::select! {
         biased;
-        staged = stage(app, &transfers, standby.copied) => staged,
+        staged = stage(app, &transfers, standby.copied) => Ok((staged?, serial)),
         () = async { drop(views.wait_for(is_pointless).await) } => {
-            Err(Error::unavailable("the update was interrupted, because a node went down or the volume moved"))
+            Err(Error::unavailable("the update was interrupted, because a node or a disk failed, or the volume moved"))
         }
     }
 }
@@ -111,11 +122,12 @@ fn replacement_changes(
     group: &FailoverGroup<'_>,
     to: NodeId,
     copied: Timestamp,
+    serial: u64,
 ) -> Result<Vec<Change>, Error> {
     let (node, policy) = state.node(to).zip(group.policy()).ok_or_else(changed_meanwhile)?;
     group.check_standby_node(node).map_err(Error::conflict)?;
     let replaced = |claim: &Arc<VolumeClaim>| VolumeClaim {
-        standby: Some(StandbyCopy { copied, ..standby_on(claim, node, policy) }),
+        standby: Some(StandbyCopy { copied, serial, ..standby_on(claim, node, policy) }),
         ..VolumeClaim::clone(claim)
     };
     Ok(put_claims(state, group.claims().map(replaced)))

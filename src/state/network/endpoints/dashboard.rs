@@ -33,6 +33,7 @@ pub(super) fn update(index: &mut EndpointIndex, before: &View) {
             stack: None,
             hostname_pattern: None,
             is_secondary: false,
+            is_at_most_once: false,
             traffic: None,
             mode: EndpointMode::Dnsrr,
             ports: Vec::new(),

@@ -8,6 +8,7 @@ use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{Node, NodeId, ServiceSpec, Task, Timestamp};
 
 use super::{FailoverGroup, FailoverObstacle, down_since};
+use crate::volumes::group::VolumeGroupMember;
 
 /// What limits the writes of a node that is down.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,49 +57,65 @@ impl<'a> FailoverGroup<'a> {
     }
 
     /// The tasks that may write to the group's volumes, each with its own spec version, which is what its node goes by.
-    pub(super) fn writing_tasks(&self) -> impl Iterator<Item = (&'a Task, &'a ServiceSpec)> {
+    pub fn writing_tasks(&self) -> impl Iterator<Item = (&'a Task, &'a ServiceSpec)> {
         let state = self.state;
         let tasks = state.tasks_on(self.node).filter(|it| it.may_run());
         let tasks = tasks.filter_map(|it| Some((&**it, &*state.spec(it.service, it.spec)?.spec)));
         tasks.filter(|(task, spec)| self.is_written_through(&spec.tied_volumes(task.slot)))
     }
 
+    pub(super) fn has_writing_task(&self) -> bool {
+        self.writing_tasks().next().is_some()
+    }
+
     fn fencing_delay(&self, source: &Node, standby: NodeId) -> Result<Duration, FailoverObstacle> {
-        let of_volume = |volume: &str| source.fencing_of(volume);
-        let timing = Timing::DEFAULT;
-        let delay = |mode, spec: &ServiceSpec| match mode {
-            Some(FencingMode::Standby(node)) if node == standby => {
-                Some(timing.volume_lease_expiry())
-            }
-            // This delay counts from the node's last heartbeat, which was at least one lease before it was found to be down.
-            Some(FencingMode::Leader) => {
-                Some(timing.fencing_delay(spec.stop_time()).saturating_sub(timing.lease))
-            }
-            Some(FencingMode::Standby(_) | FencingMode::NoSuccessor) | None => None,
+        let of_member = |it: &VolumeGroupMember| {
+            let mode = FencingMode::of_slot(&it.spec, it.slot, |volume| source.fencing_of(volume));
+            delay_of(mode?, &it.spec, standby)
         };
-        let members = self
-            .writers()
-            .map(|it| delay(FencingMode::of_slot(&it.spec, it.slot, of_volume), &it.spec));
-        let mut longest = members.flatten().max().unwrap_or_else(|| timing.volume_lease_expiry());
+        let longest = self.writers().filter_map(of_member).max();
+        let longest = longest.unwrap_or_else(|| Timing::DEFAULT.volume_lease_expiry());
         if down_since(source).is_none() {
             return Ok(longest);
         }
+        let (host, removal) = (source.title(), self.state.node_removal_command(source));
         if source.has_stopped_fencing(FencingMode::Standby(standby)) {
-            return Err(FailoverObstacle::DaemonExited {
-                host: source.title(),
-                removal: self.state.node_removal_command(source),
-            });
+            return Err(FailoverObstacle::DaemonExited { host, removal });
         }
+        match self.task_fencing_delay(source, standby) {
+            Ok(of_tasks) => Ok(longest.max(of_tasks)),
+            Err(spec) => {
+                Err(FailoverObstacle::UnfencedTask { service: spec.name.clone(), host, removal })
+            }
+        }
+    }
+
+    /// The longest delay among the tasks that may write, or else the spec of one that its node would not stop.
+    pub(super) fn task_fencing_delay(
+        &self,
+        source: &Node,
+        standby: NodeId,
+    ) -> Result<Duration, &'a ServiceSpec> {
+        let mut longest = Duration::ZERO;
         for (task, spec) in self.writing_tasks() {
-            let unfenced = || FailoverObstacle::UnfencedTask {
-                service: spec.name.clone(),
-                host: source.title(),
-                removal: self.state.node_removal_command(source),
-            };
+            let of_volume = |volume: &str| source.fencing_of(volume);
             let mode = FencingMode::of_task(task, spec, of_volume, |it| source.may_exempt(it))
                 .filter(|it| spec.is_once() && !source.has_stopped_fencing(*it));
-            longest = longest.max(delay(mode, spec).ok_or_else(unfenced)?);
+            longest = longest.max(mode.and_then(|it| delay_of(it, spec, standby)).ok_or(spec)?);
         }
         Ok(longest)
+    }
+}
+
+/// How long a task may write after its node was found to be down; `None` if that has no bound.
+fn delay_of(mode: FencingMode, spec: &ServiceSpec, standby: NodeId) -> Option<Duration> {
+    let timing = Timing::DEFAULT;
+    match mode {
+        FencingMode::Standby(node) if node == standby => Some(timing.volume_lease_expiry()),
+        // This delay counts from the node's last heartbeat, which was at least one lease before it was found to be down.
+        FencingMode::Leader => {
+            Some(timing.fencing_delay(spec.stop_time()).saturating_sub(timing.lease))
+        }
+        FencingMode::Standby(_) | FencingMode::NoSuccessor => None,
     }
 }

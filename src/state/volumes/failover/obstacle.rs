@@ -25,6 +25,20 @@ pub enum FailoverObstacle {
         /// The command that removes that node.
         removal: String,
     },
+    /// A task writes to one of the volumes, and its node, which is up, does not report that it would stop it.
+    NotFenced {
+        /// The name of the task's service.
+        service: String,
+        /// The name of the node.
+        host: String,
+    },
+    /// The volumes are on a manager without which the others elect no leader.
+    NoQuorum {
+        /// The name of the manager.
+        host: String,
+        /// The command that moves the volumes to the standby node, if that is a worker.
+        move_command: Option<String>,
+    },
     /// The daemon of a node has exited, so that nothing stops its containers.
     DaemonExited {
         /// The name of the node.
@@ -84,6 +98,16 @@ impl fmt::Display for FailoverObstacle {
                     "a task of {service} may still write on {host}: {}",
                     remove(host, removal)
                 )
+            }
+            Self::NotFenced { service, host } => {
+                write!(f, "{host} would not stop the running task of {service} if it were cut off")
+            }
+            Self::NoQuorum { host, move_command } => {
+                write!(f, "the managers have no quorum without {host}: ")?;
+                match move_command {
+                    Some(command) => write!(f, "run `{command}`, or have three managers"),
+                    None => write!(f, "start the managers that are down, or have three managers"),
+                }
             }
             Self::DaemonExited { host, removal } => write!(
                 f,

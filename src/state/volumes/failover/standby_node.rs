@@ -73,6 +73,9 @@ impl<'a> FailoverGroup<'a> {
         if !node.takes_tasks() {
             return Err(format!("{host} takes no tasks"));
         }
+        if node.description.as_ref().is_some_and(|it| it.volume_faults.broken_disk().is_some()) {
+            return Err(format!("a disk of {host} accepts no writes"));
+        }
         let source = self.state.node(self.node).map(Arc::as_ref);
         let mut nodes = source.into_iter().chain([node]);
         if let Some(old) = nodes.find(|it| !it.agent_supports(Format::VOLUME_FAILOVER)) {

@@ -1,9 +1,11 @@
 //! Tests of the failover decision. The model-based test plays it together with the planner and the use cases.
 
 use serde_json::{Value, json};
-use swarm_domain::node::Availability;
+use swarm_domain::node::{Availability, ManagerStatus, Membership};
 use swarm_domain::volume::ReportedVolume;
 use swarm_domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
+use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
+use swarm_domain::volume::fault::{FailedDiskProbe, VolumeFaultReport};
 use swarm_domain::volume::lease::{FencingMode, VolumeLeaseReport};
 use swarm_domain::{ClaimId, Cluster, Task, TaskState};
 
@@ -254,4 +256,41 @@ fn both_the_service_and_its_task_must_run_at_most_once() {
     let (service, host) = ("web1".to_owned(), "n1".to_owned());
     let removal = "swarm node rm --force n1".to_owned();
     assert_eq!(fixture.obstacle(), FailoverObstacle::UnfencedTask { service, host, removal });
+}
+
+#[test]
+fn a_hung_disk_ends_the_ageing_of_the_copy_and_the_reported_loss() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    let probe = FailedDiskProbe { fault: DiskFault::Hung, since: Timestamp::default() };
+    let disks = VOLUMES.map(|it| (it.to_owned(), probe)).into();
+    let mut report = VolumeFaultReport { disks, ..VolumeFaultReport::default() };
+    report.date(None, at(127));
+    report.date(Some(&report.clone()), at(500));
+    fixture.edit_node(1, |node| node.description.as_mut().unwrap().volume_faults = report);
+    assert_eq!(fixture.step(9_000), FailoverStep::StopWriters(VolumeFault::Disk(DiskFault::Hung)));
+    assert_eq!(fixture.group().plan(at(9_000)).unwrap().missing_seconds(), 7);
+}
+
+#[test]
+fn a_volume_is_not_ready_on_a_host_without_which_there_is_no_quorum() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    assert!(fixture.group().readiness(at(101)).is_ok());
+    let (addr, membership) = (([10, 0, 0, 1], 2377).into(), Membership::Voter);
+    let manager =
+        ManagerStatus { raft_id: swarm_domain::RaftId(1), addr, membership, silent: false };
+    fixture.edit_node(1, |node| node.manager = Some(manager));
+    assert!(fixture.group().plan(at(101)).is_ok());
+    let obstacle = fixture.group().readiness(at(101)).unwrap_err();
+    assert!(matches!(obstacle, FailoverObstacle::NoQuorum { .. }), "{obstacle}");
+}
+
+#[test]
+fn a_new_volume_is_first_copied_once_its_writer_has_served_for_a_while() {
+    let mut fixture = Fixture::new(&failover_labels());
+    let data_set = Some(VolumeDataSetId { origin: VolumeDataOrigin::Empty, id: 1 });
+    let since = fixture.0.tasks_on(node_id(1)).next().unwrap().meta.updated_at;
+    fixture.put_claim(VolumeClaim { data_set, since, ..fixture.claim("data") });
+    let is_initializing =
+        |it| fixture.group().is_initializing(since.after(Duration::from_secs(it)));
+    assert_eq!([29, 30].map(is_initializing), [true, false]);
 }

@@ -16,10 +16,11 @@ impl FailoverGroup<'_> {
         now: Timestamp,
     ) -> Option<FailoverStep> {
         let source = self.state.node(self.node)?;
-        let is_too_old = self.copied().is_some_and(|at| now.since(at) > policy.max_age);
+        let is_too_old = self.copied().is_some_and(|at| self.copy_age(at, now) > policy.max_age);
         let copies = || self.claims().filter_map(|it| it.standby.as_ref());
-        let is_away =
-            down_since(standby).is_some_and(|at| now.since(at) >= Timing::DEFAULT.return_grace);
+        // A host that shuts down may take the quorum with it.
+        let is_away = standby.is_shutting_down()
+            || down_since(standby).is_some_and(|at| now.since(at) >= Timing::DEFAULT.return_grace);
         // An old copy whose updates have not failed is about to be updated.
         if is_away || is_too_old && copies().any(|it| !it.error.is_empty()) {
             let is_due = self.state.format().has(Format::STANDBY_WITHDRAWAL)

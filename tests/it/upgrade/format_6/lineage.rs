@@ -30,7 +30,8 @@ fn assert_contains(object: Object, part: &[u8]) {
 fn a_task_stores_the_lineage_of_its_volumes() {
     let Object::Task(task) = sample("task") else { panic!("not a task") };
     let data_set = "new-0000002a".parse().unwrap();
-    let volume = TaskVolume { name: "a".into(), data_set, must_exist: false, lineage: lineage() };
+    let volume =
+        TaskVolume { name: "a".into(), data_set, must_exist: false, lineage: lineage(), serial: 0 };
     let task = Task { volumes: vec![volume], ..(*task).clone() };
     assert_contains(Object::Task(Arc::new(task)), b"new-0000002a\x22\x08\x0a\x04db.1\x10\x07");
 }

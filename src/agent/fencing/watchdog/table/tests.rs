@@ -40,6 +40,7 @@ fn at(second: u64) -> Instant {
 
 fn source_config(mode: FencingMode, acked_at: Instant) -> WatchdogConfig {
     let writer = WriterConfig {
+        must_be_killed: false,
         mode,
         volumes: [VOLUME.to_owned()].into(),
         containers: BTreeSet::new(),

@@ -1,0 +1,203 @@
+//! Finds out whether the file systems of the volumes with failover accept writes. The managers decide what follows
+//! (`state/volumes/failover/handover`).
+//!
+//! A node whose journal hangs for long sends no heartbeats, so they cannot ask it to stop its writers. If the disk of a volume
+//! has failed too, it lets its volume leases expire instead.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use nix::errno::Errno;
+use nix::fcntl::OFlag;
+use swarm_domain::node::usage::DISK_FULL_THRESHOLD;
+use swarm_domain::volume::fault::{DISK_HANG_TIMEOUT, DiskFault, FailedDiskProbe};
+use swarm_domain::{AssignmentSet, Timestamp};
+
+use crate::AgentHandle;
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// The free space below which no program can be expected to write. The blocks that are reserved for root do not count.
+const NO_SPACE: u64 = 1 << 20;
+
+/// What one probe has found.
+#[derive(Clone, Copy, Debug)]
+struct DiskReading {
+    write_error: Option<Errno>,
+    free_bytes: Option<u64>,
+    /// Whether the volume has tasks on this node, none of which runs.
+    have_tasks_stopped: bool,
+}
+
+impl DiskReading {
+    /// Other errors, such as a lack of file descriptors, say nothing about the disk.
+    fn fault(self, before: Option<DiskFault>) -> Option<DiskFault> {
+        let needed = if before == Some(DiskFault::Full) {
+            2 * DISK_FULL_THRESHOLD
+        } else if self.have_tasks_stopped {
+            // A database that cannot allocate its next log file exits, and leaves less than that file's size free.
+            DISK_FULL_THRESHOLD
+        } else {
+            NO_SPACE
+        };
+        match self.write_error {
+            Some(Errno::EIO | Errno::EROFS) => Some(DiskFault::Failing),
+            Some(Errno::ENOSPC | Errno::EDQUOT) => Some(DiskFault::Full),
+            _ => self.free_bytes.is_some_and(|it| it < needed).then_some(DiskFault::Full),
+        }
+    }
+}
+
+/// Probes each volume for as long as it has a standby node or a fault.
+pub(super) async fn run(agent: AgentHandle) {
+    let mut sets = agent.assignments();
+    let (mut probed, mut probes) = (BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        for volume in agent.volumes_with_standby(&sets.borrow_and_update()) {
+            if probed.insert(volume.clone()) {
+                probes.push(agent.probe_disk(volume));
+            }
+        }
+        tokio::select! {
+            biased;
+            Some(volume) = probes.next() => drop(probed.remove(&volume)),
+            changed = sets.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+impl AgentHandle {
+    fn volumes_with_standby(&self, set: &AssignmentSet) -> Vec<String> {
+        self.leases_with_standby(set).map(|it| it.volume.clone()).collect()
+    }
+
+    /// Whether the node lets its volume leases expire, and then gives them up.
+    pub(super) fn is_releasing_leases(&self) -> bool {
+        *self.shared.is_disk_hanging.borrow()
+            && self.shared.volume_faults.borrow().broken_disk().is_some()
+    }
+
+    /// Returns the volume when it needs no more probes.
+    async fn probe_disk(&self, volume: String) -> String {
+        let (mut root, mut fault) = (None, None);
+        while fault.is_some()
+            || self.volumes_with_standby(&self.shared.assignments.borrow()).contains(&volume)
+        {
+            self.deps.env.clock.sleep(PROBE_INTERVAL).await;
+            // The engine is asked once, since it fails together with its disk.
+            if root.is_none() {
+                root = self.deps.runtime.volume_dir(&volume).await.ok().flatten();
+            }
+            let Some(root) = &root else { continue };
+            let reading = self.read_disk(&volume, root.clone()).await;
+            fault = reading.and_then(|it| it.fault(fault));
+            self.set_disk_fault(&volume, fault);
+        }
+        volume
+    }
+
+    /// Waits for the probe however long it takes, so that no second one is blocked beside it.
+    async fn read_disk(&self, volume: &str, root: PathBuf) -> Option<DiskReading> {
+        let machine = std::sync::Arc::clone(&self.deps.env.machine);
+        let mut probe = pin!(self.scope.blocking(move || {
+            let error = write_to(&root).err().and_then(|it| it.raw_os_error()).map(Errno::from_raw);
+            let space = machine.disk(&root.to_string_lossy()).filter(|(size, _)| *size > 0);
+            (error, space.map(|(_, free)| free))
+        }));
+        let (write_error, free_bytes) =
+            match self.deps.env.clock.timeout(DISK_HANG_TIMEOUT, &mut probe).await {
+                Ok(read) => read?,
+                Err(_) => {
+                    self.set_disk_fault(volume, Some(DiskFault::Hung));
+                    probe.await?
+                }
+            };
+        let (set, running) =
+            (self.shared.assignments.borrow().clone(), self.shared.running_tasks());
+        let users = set.tasks().filter(|task| task.volumes.iter().any(|it| it.name == volume));
+        let have_tasks_stopped = users.map(|it| running.contains(&it.id)).max() == Some(false);
+        Some(DiskReading { write_error, free_bytes, have_tasks_stopped })
+    }
+
+    fn set_disk_fault(&self, volume: &str, fault: Option<DiskFault>) {
+        let since = Timestamp::default();
+        self.shared.volume_faults.send_if_modified(|report| {
+            if report.disks.get(volume).map(|it| it.fault) == fault {
+                return false;
+            }
+            tracing::warn!(volume, ?fault, "the state of a volume's disk has changed");
+            match fault {
+                Some(fault) => {
+                    report.disks.insert(volume.to_owned(), FailedDiskProbe { fault, since })
+                }
+                None => report.disks.remove(volume),
+            };
+            true
+        });
+    }
+}
+
+/// Writes to the file system of a volume, without a change that its containers or a copy could notice.
+fn write_to(root: &Path) -> io::Result<()> {
+    let opened =
+        std::fs::File::options().write(true).custom_flags(OFlag::O_TMPFILE.bits()).open(root);
+    let mut file = match opened {
+        // The file system has no unnamed files, so the inode of the engine's directory for the volume is written instead.
+        Err(error) if error.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => {
+            let directory = std::fs::File::open(root.parent().unwrap_or(root))?;
+            directory.set_permissions(directory.metadata()?.permissions())?;
+            return directory.sync_all();
+        }
+        opened => opened?,
+    };
+    file.write_all(b"\n")?;
+    file.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEALTHY: DiskReading =
+        DiskReading { write_error: None, free_bytes: Some(1 << 30), have_tasks_stopped: false };
+
+    #[test]
+    fn only_errors_of_the_disk_itself_are_faults() {
+        for number in 1..=133 {
+            let error = Errno::from_raw(number);
+            let expected = match error {
+                Errno::EIO | Errno::EROFS => Some(DiskFault::Failing),
+                Errno::ENOSPC | Errno::EDQUOT => Some(DiskFault::Full),
+                _ => None,
+            };
+            assert_eq!(DiskReading { write_error: Some(error), ..HEALTHY }.fault(None), expected);
+        }
+    }
+
+    #[test]
+    fn little_space_is_a_fault_only_once_the_tasks_have_stopped_and_until_there_is_plenty() {
+        let with = |mib: u64| DiskReading { free_bytes: Some(mib << 20), ..HEALTHY };
+        let full = Some(DiskFault::Full);
+        assert_eq!([0, 15].map(|it| with(it).fault(None)), [full, None]);
+        let stopped = |mib| DiskReading { have_tasks_stopped: true, ..with(mib) };
+        assert_eq!([15, 64].map(|it| stopped(it).fault(None)), [full, None]);
+        assert_eq!([127, 128].map(|it| with(it).fault(full)), [full, None]);
+    }
+
+    #[test]
+    fn a_probe_leaves_no_trace_in_the_volume() {
+        use std::os::unix::fs::MetadataExt as _;
+        let volume = tempfile::tempdir().unwrap();
+        let root = volume.path().join("_data");
+        std::fs::create_dir(&root).unwrap();
+        let changed = || root.metadata().map(|it| (it.ctime(), it.ctime_nsec())).unwrap();
+        let before = changed();
+        write_to(&root).unwrap();
+        assert_eq!((changed(), std::fs::read_dir(&root).unwrap().count()), (before, 0));
+    }
+}

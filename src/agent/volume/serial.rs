@@ -1,0 +1,74 @@
+//! The file by which a node notices that a volume has gone back in time, as when its host is put back to a snapshot.
+//!
+//! The source stores a serial after each update of the standby copy, before the managers commit the same one with that copy. So
+//! a lower serial than theirs shows that the standby copy is newer. The file lies beside the volume's files, as the lineage does.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use swarm_domain::Task;
+use swarm_domain::volume::fault::VolumeFault;
+use swarm_env::{AsyncTaskScope, files};
+use swarm_runtime::{Error, Runtime};
+
+use super::error::VolumeError;
+use super::storage::failed_at;
+use crate::shared_state::SharedState;
+
+fn path(root: &Path) -> PathBuf {
+    root.with_file_name("swarm-serial")
+}
+
+pub(super) fn store(root: &Path, serial: u64) -> Result<(), VolumeError> {
+    files::replace(&path(root), serial.to_string().as_bytes()).map_err(failed_at(&path(root)))
+}
+
+/// A snapshot from before the first update has no file.
+fn read(root: &Path) -> io::Result<u64> {
+    match std::fs::read_to_string(path(root)) {
+        Ok(text) => text.trim().parse().map_err(io::Error::other),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+        Err(error) => Err(error),
+    }
+}
+
+/// Checks that a volume has reached a serial, and reports to the managers if it has not.
+pub(super) async fn check(
+    shared: &SharedState,
+    scope: &AsyncTaskScope,
+    volume: &str,
+    root: PathBuf,
+    expected: u64,
+) -> Result<(), String> {
+    if expected == 0 {
+        return Ok(());
+    }
+    let file = path(&root);
+    let stored = scope.blocking(move || read(&root)).await.ok_or("the node is stopping")?;
+    let is_behind = stored.map_err(|error| format!("{}: {error}", file.display()))? < expected;
+    shared.volume_faults.send_if_modified(|report| match is_behind {
+        true => report.behind.insert(volume.to_owned(), expected) != Some(expected),
+        false => report.behind.remove(volume).is_some(),
+    });
+    match is_behind {
+        true => Err(format!("volume {volume} {}: see `swarm status`", VolumeFault::RolledBack)),
+        false => Ok(()),
+    }
+}
+
+/// Keeps a task from starting on a volume that is older than its standby copy.
+pub(crate) async fn check_task(
+    runtime: &dyn Runtime,
+    shared: &SharedState,
+    scope: &AsyncTaskScope,
+    task: &Task,
+) -> Result<(), Error> {
+    for volume in task.volumes.iter().filter(|it| it.serial > 0) {
+        if let Some(root) = runtime.volume_dir(&volume.name).await? {
+            check(shared, scope, &volume.name, root, volume.serial)
+                .await
+                .map_err(Error::Permanent)?;
+        }
+    }
+    Ok(())
+}
