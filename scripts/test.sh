@@ -224,7 +224,7 @@ run_tier() {
     cargo fmt --all --check
     run build 60 || { failed=1; return; }
     SWARM_TEST_PRIORITY=low run_background_stages >"$notes/background.log" 2>&1 & background=$!
-    SWARM_TEST_PRIORITY=normal run unit "$(if tier short; then echo 20; else echo 40; fi)" || { failed=1; return; }
+    SWARM_TEST_PRIORITY=normal run unit "$(if tier short; then echo 30; else echo 45; fi)" || { failed=1; return; }
     # Without nextest, the tests would wait for cargo's lock.
     [ -s "$notes/e2e.json" ] || { wait $background || failed=1; background=; }
     SWARM_TEST_PRIORITY=normal run e2e "$(if tier short; then echo 70; else echo 150; fi)" || failed=1

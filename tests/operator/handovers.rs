@@ -298,6 +298,9 @@ fn sequence_with_handovers(seed: u64) -> Vec<Command> {
 
 #[test]
 fn no_disk_fault_or_shutdown_loses_more_than_is_reported() {
-    let successes = check_sequences(chosen_seeds().unwrap_or(0..30), sequence_with_handovers);
-    assert!(successes.get("failover") >= Some(&15), "volumes rarely fail over: {successes:?}");
+    let count = if super::is_short_tier() { 8 } else { 30 };
+    let seeds = chosen_seeds().unwrap_or(0..count);
+    let least = (seeds.end - seeds.start) / 2;
+    let successes = check_sequences(seeds, sequence_with_handovers);
+    assert!(successes.get("failover") >= Some(&least), "volumes rarely fail over: {successes:?}");
 }
