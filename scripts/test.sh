@@ -4,11 +4,11 @@
 #   scripts/test.sh              the short tier: unit tests, linters, a few seeds, the end-to-end tests of tests/e2e/short.txt
 #   scripts/test.sh long         also the documentation, more seeds, a real engine, the quickstart, and most end-to-end tests
 #   scripts/test.sh full         all tests, however long they take: all seeds, power cuts, the previous release, compose,
-#                                the fault campaign, end-to-end tests on the latest Docker Engine
+#                                the fault campaign, virtual machines, end-to-end tests on the latest Docker Engine
 #   scripts/test.sh parts        lists the parts that `long` adds to the short tier
 #   scripts/test.sh part NAME…   only these parts
 #   scripts/test.sh STAGE…       only these stages of `full`: unit, lint, builds, gate (which is both), sim, engine, e2e, quickstart,
-#                                power, campaign, mixed, compose, libraries, clients, migration, today; and release, which `full`
+#                                power, campaign, vm, mixed, compose, libraries, clients, migration, today; and release, which `full`
 #                                leaves out: it builds the files of a Linux release, and runs the end-to-end tests on them
 #
 # docs/reference/benchmarks.md#builds has the times.
@@ -19,7 +19,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
-STAGES=(unit lint builds gate sim engine e2e quickstart power campaign mixed compose libraries clients migration today release)
+STAGES=(unit lint builds gate sim engine e2e quickstart power campaign vm mixed compose libraries clients migration today release)
 E2E_PARTS=8
 mapfile -t PARTS < <(printf '%s\n' builds seeds engine; seq -f e2e-%g $E2E_PARTS)
 # The stages read SWARM_TEST_TIER, which is short, long or full.
@@ -127,6 +127,7 @@ power() {
     done
 }
 campaign() { ./scripts/campaign.sh --singles --scenarios --chaos 16 --seeded 30 --seed "${CAMPAIGN_SEED:-1}" --minutes 190; }
+vm() { ./scripts/vm-test.sh; }
 mixed() {
     if [ "$(git rev-parse --is-shallow-repository)" = true ]; then
         echo "SKIPPED: the release before this one is not in a shallow clone: git fetch --unshallow"
@@ -235,6 +236,7 @@ run_tier() {
     ! tier long || return 0
     run power 40 || failed=1
     run campaign 210 || failed=1
+    run vm 120 || failed=1
     run mixed 30 || failed=1
     run compose 10 || failed=1
     run libraries 45 || failed=1

@@ -42,7 +42,7 @@ make_images() {
 }
 
 install_tools
-{ command -v qemu-system-x86_64 && command -v mmdebstrap; } >/dev/null || install_packages qemu-system-x86 mmdebstrap e2fsprogs
+type qemu-system-x86_64 qemu-img mmdebstrap &>/dev/null || install_packages qemu-system-x86 qemu-utils mmdebstrap e2fsprogs
 make_images
 if [ -z "${SWARM_BIN:-}" ]; then
     cargo build --locked --workspace --profile test --bins

@@ -1,5 +1,6 @@
 """Under each fault of the writers' host, a successor takes over, no task writes after it, and the reported loss covers the real one."""
 import itertools
+import sys
 import unittest
 
 from .machine import Machine, create_network, wait_until
@@ -23,6 +24,15 @@ class WriterTest(unittest.TestCase):
         cls.addClassCleanup(cls.manager.remove)
         cls.addClassCleanup(cls.worker.remove)
         cls.writers = Writers(cls.manager, cls.worker, recorder)
+
+    def run(self, result: unittest.TestResult | None = None) -> unittest.TestResult | None:
+        """Describes the machines after a failure, before the next test resets them."""
+        known = len(result.failures + result.errors) if result else 0
+        outcome = super().run(result)
+        if outcome and len(outcome.failures + outcome.errors) > known:
+            traces = [text for test, text in outcome.failures + outcome.errors if test is self]
+            print(*traces, self.manager.describe(), self.worker.describe(), sep="\n", file=sys.stderr)
+        return outcome
 
     def setUp(self) -> None:
         self.writers.reset()

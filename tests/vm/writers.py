@@ -16,7 +16,7 @@ from .machine import GATEWAY, Machine, wait_until
 PORT = 9000
 ROWS = "/var/lib/docker/volumes/data/_data/rows"
 SHARE_UNIT = f"""[Service]
-ExecStart=/bin/bash -c 'exec cat <>/srv/share/writes >/dev/tcp/{GATEWAY}/{PORT}'
+ExecStart=/bin/bash -c 'while read -r row; do echo $$row >/dev/tcp/{GATEWAY}/{PORT}; done <>/srv/share/writes'
 Restart=always
 RestartSec=1
 [Install]
@@ -44,11 +44,9 @@ class Recorder(socketserver.ThreadingTCPServer):
         server: "Recorder"
 
         def handle(self) -> None:
-            for line in self.rfile:
-                service, host, task, _ = line.decode().split()
-                self.server.writes.append(Write(service, host, task, line.decode().strip(), time.monotonic()))
-                if service == "db":
-                    return
+            if row := self.rfile.readline().decode().strip():
+                service, host, task, _ = row.split()
+                self.server.writes.append(Write(service, host, task, row, time.monotonic()))
 
     def __init__(self) -> None:
         super().__init__((GATEWAY, PORT), self.Handler)
@@ -82,10 +80,10 @@ class Writers:
 
     def reset(self) -> None:
         """Puts both machines back to the moment at which everything was ready, with their memory and their clocks."""
-        self._control("stop", "system_reset", "loadvm ready")
-        self._recorder.writes.clear()
+        self._control("stop")
         for machine in (self._manager, self._worker):
-            machine.set_isolated(False)
+            machine.load("ready")
+        self._recorder.writes.clear()
         self._control("cont")
         for name in SERVICES:
             self.await_writes(name, self._worker)
