@@ -18,7 +18,9 @@ fn main() -> ExitCode {
         Ok(ProgramMode::PauseWatchdog(arguments)) => {
             swarm_runtime::docker::pause_watchdog::run(arguments)
         }
-        Ok(ProgramMode::LeaseWatchdog(socket)) => swarm_node::run_lease_watchdog(&socket),
+        Ok(ProgramMode::LeaseWatchdog([socket, record])) => {
+            swarm_node::run_lease_watchdog(socket.as_ref(), record.as_ref())
+        }
         Ok(ProgramMode::PortCheck) => swarm_overlay::port_check::run(),
         Ok(ProgramMode::Relay(socket)) => swarm_node::relay(&socket),
         Ok(ProgramMode::Verify(verify)) => {

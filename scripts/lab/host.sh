@@ -40,7 +40,7 @@ elif [ -n "${LAB_DATA_DISK:-}" ] && [ -z "$(ls -A "$dir/docker")" ]; then
     # Without loop devices, the host runs on its directory, and disk.sh refuses faults.
     mount -o loop,barrier=0 "$dir/data-disk" /var/lib/docker || rm "$dir/data-disk"
 fi
-if [ -n "${LAB_DISK:-}" ]; then
+if [ -n "${LAB_DISK:-}" ] || [ -e "$dir/disk" ]; then
     # The daemon gets a small disk that tests can fill: on a loop device where possible, otherwise in memory.
     [ -e "$dir/disk" ] || { truncate -s "$LAB_DISK" "$dir/disk"; mkfs.ext4 -q -m 0 "$dir/disk"; }
     mount -o loop "$dir/disk" /var/lib/swarm || mount -t tmpfs -o "size=$LAB_DISK" tmpfs /var/lib/swarm

@@ -65,7 +65,7 @@ use swarm_env::{AsyncTaskScope, Env};
 use swarm_runtime::{Error, Runtime};
 use swarm_transport::{ManagerLink, Tunnel, TunnelError};
 use swarm_wire::node::volume_frame::Kind as Frame;
-use swarm_wire::node::{VolumeFrame, VolumeSource, VolumeTarget};
+use swarm_wire::node::{NeededImage, VolumeFrame, VolumeSource, VolumeTarget};
 use tokio::sync::{Mutex, Notify, mpsc};
 
 use self::blocks::BlockHasher;
@@ -246,6 +246,13 @@ impl VolumeManager {
         };
         let mut tree = self.tree(root).await?;
         let (root, lineage) = (tree.root.clone(), lineage.into());
+        let known = wanted.recorded.map(Into::into);
+        if let Some(version) = known.and_then(|it| serial::unrecorded_version(&root, data_set, it))
+        {
+            tunnel.to.send(Bytes::new()).await?;
+            tunnel.to.send(encoded(Frame::Unrecorded(version.into()))).await?;
+            return tunnel.to.end().await;
+        }
         lineage::check_incoming(&root, &lineage)?;
         let unmarked =
             if superseded { ExistingVolumeCopy::Superseded } else { ExistingVolumeCopy::Unknown };
@@ -254,14 +261,33 @@ impl VolumeManager {
         let kept = self.handle_existing_data(&volume, &root, existing.action(data_set)).await?;
         let committed = staged.then(|| staging::version(Timestamp(committed), data_set));
         tree.root = self.prepare_target(tree.root, committed).await?;
-        lineage::inherit(&root, lineage)?;
+        storage::blocking(&self.scope, move || lineage::inherit(&root, lineage)).await?;
         self.shared.volume_changes.send_modify(|count| *count += 1);
         tunnel.to.send(Bytes::new()).await?;
         // Managers of format 4, which name no data set, would forward this frame to the source.
         if let Some(kept) = kept.filter(|_| data_set.is_some()) {
             tunnel.to.send(encoded(Frame::Kept(kept))).await?;
         }
-        // Pull the images now, so that the service is not down during the pull.
+        self.pull_images(images, &mut tunnel).await?;
+        let cache = staged.then(|| self.digest_cache(&volume));
+        let hash_key = cache.as_ref().map_or_else(|| self.env.entropy.key(), |it| it.hash_key);
+        let work = move |hasher, frames, out: &_| {
+            let target = VolumeCopyTarget::new(tree, hasher).with_data_set(data_set);
+            target.with_cache(cache).with_serial(wanted.next_serial).run(frames, out)
+        };
+        let route = self.route_from_source(tunnel, &peer, hash_key).await?;
+        let ended = self.serve(&volume, route, work).await;
+        // Containers may wait for the end of the copy.
+        self.shared.volume_changes.send_modify(|count| *count += 1);
+        ended
+    }
+
+    /// Pulls the images of a volume's services in advance, so that they are not down during the pull.
+    async fn pull_images(
+        &self,
+        images: Vec<NeededImage>,
+        tunnel: &mut Tunnel,
+    ) -> Result<(), TunnelError> {
         for image in images {
             let pulled = tokio::select! {
                 biased;
@@ -275,17 +301,7 @@ impl VolumeManager {
             };
             pulled.map_err(refused)?;
         }
-        let cache = staged.then(|| self.digest_cache(&volume));
-        let hash_key = cache.as_ref().map_or_else(|| self.env.entropy.key(), |it| it.hash_key);
-        let work = move |hasher, frames, out: &_| {
-            let target = VolumeCopyTarget::new(tree, hasher).with_data_set(data_set);
-            target.with_cache(cache).run(frames, out)
-        };
-        let route = self.route_from_source(tunnel, &peer, hash_key).await?;
-        let ended = self.serve(&volume, route, work).await;
-        // Containers may wait for the end of the copy.
-        self.shared.volume_changes.send_modify(|count| *count += 1);
-        ended
+        Ok(())
     }
 
     /// Makes way for an incoming copy. Returns the name of the volume that keeps the existing data, if it was moved there.

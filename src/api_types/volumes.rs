@@ -202,7 +202,7 @@ pub struct LastFailover {
     pub as_of: String,
     /// The length of the period that includes all missing writes: until the lost node had certainly stopped writing.
     pub missing_seconds: u64,
-    /// The part of that period before the node was found to be down, which the maximum age limits.
+    /// The part of that period before the node was found to be down or its disk failed, which the maximum age limits.
     #[serde(default)]
     pub copy_age_seconds: u64,
 }

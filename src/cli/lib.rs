@@ -111,8 +111,8 @@ pub enum ProgramMode {
     PortProxy,
     /// `swarm pause-watchdog SOCKET CONTAINER RECORD`, which the daemon runs to pause a container for a volume copy.
     PauseWatchdog([OsString; 3]),
-    /// `swarm lease-watchdog SOCKET`, which the daemon runs to enforce the leases of at-most-once tasks.
-    LeaseWatchdog(OsString),
+    /// `swarm lease-watchdog SOCKET RECORD`, which the daemon runs to enforce the leases of at-most-once tasks.
+    LeaseWatchdog([OsString; 2]),
     /// `swarm port-check`, which `swarm node add` runs on hosts to test the ports between them.
     PortCheck,
     /// The internal command `swarm relay SOCKET`, which the daemon runs to start a helper process. That process keeps the
@@ -152,8 +152,8 @@ pub fn parse(mut arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
         (Some("pause-watchdog"), Some([socket, container, record])) => {
             return Ok(ProgramMode::PauseWatchdog([socket, container, record].map(Clone::clone)));
         }
-        (Some("lease-watchdog"), Some([socket])) => {
-            return Ok(ProgramMode::LeaseWatchdog(socket.clone()));
+        (Some("lease-watchdog"), Some([socket, record])) => {
+            return Ok(ProgramMode::LeaseWatchdog([socket, record].map(Clone::clone)));
         }
         (Some("port-check"), Some([])) => return Ok(ProgramMode::PortCheck),
         (Some("relay"), Some([socket])) => return Ok(ProgramMode::Relay(socket.clone())),

@@ -47,7 +47,7 @@ pub use usage::ClusterUsageCollector;
 pub use volume_operations::VolumeOperationRegistry;
 pub use volumes::staged::{ContainerResumption, StandbyVersion};
 pub use volumes::{
-    BackupOptions, RestoreOptions, StagedRestore, TransferProgress, TransferRequest,
+    BackupOptions, RestoreOptions, StagedRestore, TransferProgress, TransferRequest, TransferStart,
     VolumeCopyPassKind, VolumeCopyRole, VolumeDiskUsage, VolumeTransfer,
 };
 

@@ -82,10 +82,18 @@ impl NodeReport {
         self
     }
 
-    /// Dates the faults of the node's disks.
-    pub(super) fn with_fault_times(mut self, known: Option<&Node>, now: Timestamp) -> Self {
+    /// Dates the faults of the node's disks and its renewals of leases, since the node's own clock may be wrong.
+    pub(super) fn with_cluster_times(
+        mut self,
+        known: Option<&Node>,
+        format: Format,
+        now: Timestamp,
+    ) -> Self {
         let stored = known.and_then(|node| node.description.as_ref());
         self.description.volume_faults.date(stored.map(|it| &it.volume_faults), now);
+        if format.has(Format::OUTAGE_TIMES) {
+            self.description.volume_leases.date(stored.map(|it| &it.volume_leases), now);
+        }
         self
     }
 
@@ -206,6 +214,9 @@ fn omit_newer_fencing_fields(known: &mut Description, format: Format) {
             known.degraded_kind = Some(DegradationKind::Unusable);
         }
     }
+    if !format.has(Format::OUTAGE_TIMES) {
+        known.volume_leases.expired.values_mut().for_each(|it| it.age = None);
+    }
     if !format.has(Format::LEASE_WATCHDOG) {
         known.volume_leases.has_watchdog = false;
         known.volume_leases.suspended_at = None;
@@ -296,6 +307,24 @@ mod tests {
         assert_eq!(stored(parsed(json!({"VolumesPending": true}))), listed);
         assert_eq!(stored(listed.clone()).volumes_after_restore, Some(restore.at));
         assert!(restrict_to_format(Format(5), &listed).volumes[0].lineage.is_empty());
+    }
+
+    #[test]
+    fn a_renewal_is_dated_once_and_by_the_clusters_clock() {
+        let lease = json!({"Source": NodeId::default(), "RenewedAt": 1, "Age": 30});
+        let reported = json!({"VolumeLeases": {"Expired": {"db": lease}}}).to_string();
+        let stored = |known: Option<&Node>, format, now| {
+            let reported = parse_description(reported.as_bytes()).unwrap();
+            let report = NodeReport::new(reported, [192, 0, 2, 1].into(), None, known);
+            let report = report.with_cluster_times(known, format, Timestamp(now));
+            restrict_to_format(format, &report.description)
+        };
+        let first = stored(None, Format(9), 100);
+        assert_eq!(first.volume_leases.expired["db"].renewed_at, Timestamp(70));
+        let node = Node { description: Some(first.clone()), ..swarm_state::fixtures::node(1) };
+        assert_eq!(stored(Some(&node), Format(9), 500), first);
+        let earlier = stored(None, Format(8), 100).volume_leases.expired["db"];
+        assert_eq!((earlier.renewed_at, earlier.age), (Timestamp(1), None));
     }
 
     #[test]

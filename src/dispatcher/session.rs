@@ -257,7 +257,7 @@ impl AgentSession {
         };
         let told = NodeReport::new(description, addr, self.from, known)
             .with_volume_list(known, view.last_restore())
-            .with_fault_times(known, self.shared.env.clock.now());
+            .with_cluster_times(known, view.format(), self.shared.env.clock.now().max(view.clock));
         Ok(self.reported.insert(told).change(known, self.peer.node, view.format()))
     }
 

@@ -12,6 +12,7 @@ use prost::Message as _;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::volume::claim::SupersededCopy;
 use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_domain::volume::fault::RecordedStandby;
 use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::{Labels, NodeId, Timestamp};
 use swarm_env::AsyncTaskScope;
@@ -57,8 +58,18 @@ pub struct TransferRequest {
     pub staged_beside: Option<Timestamp>,
     /// The serial of the volume's standby copy. The source refuses if it has a lower one.
     pub serial: u64,
-    /// The serial that the source stores once it has sent a consistent state; 0 for none.
+    /// The serial that both nodes store once the source has sent a consistent state; 0 for none.
     pub next_serial: u64,
+    /// If the target has the volume's standby copy: the latest version that the managers know it to have.
+    pub recorded: Option<RecordedStandby>,
+}
+
+/// The result of a request for a transfer.
+#[derive(Debug)]
+pub enum TransferStart {
+    Started(VolumeTransfer),
+    /// The target has this version of the standby copy, which is later than the recorded one, and has changed nothing.
+    Unrecorded(RecordedStandby),
 }
 
 /// Whether a volume's containers keep running, are paused or have stopped during one incremental copy pass of a transfer.
@@ -207,7 +218,7 @@ impl NodeTunnels {
     pub async fn start_transfer(
         &self,
         transfer_request: &TransferRequest,
-    ) -> Result<VolumeTransfer, TunnelError> {
+    ) -> Result<TransferStart, TunnelError> {
         let TransferRequest { volume, from, to, data_set, images, staged_beside, .. } =
             transfer_request;
         let mut needed = Vec::new();
@@ -234,6 +245,8 @@ impl NodeTunnels {
             keep_superseded: transfer_request.keeps_superseded,
             staged,
             committed: staged_beside.unwrap_or_default().0,
+            next_serial,
+            recorded: transfer_request.recorded.map(Into::into),
         };
         let kind = Some(Request::VolumeTarget(wanted));
         let target = self.open(*to, TunnelRequest { kind }).await?;
@@ -249,7 +262,8 @@ impl NodeTunnels {
         loop {
             match transfer.next().await? {
                 Frame::Kept(volume) => transfer.kept = Some(volume),
-                Frame::Ready(_) => return Ok(transfer),
+                Frame::Ready(_) => return Ok(TransferStart::Started(transfer)),
+                Frame::Unrecorded(it) => return Ok(TransferStart::Unrecorded(it.into())),
                 _ => {}
             }
         }

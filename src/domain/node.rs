@@ -410,6 +410,9 @@ pub struct NodeStatus {
     pub applied: Revision,
     /// Set while the node is down, if it was lost together with others.
     pub hold: Option<ReplacementHold>,
+    /// Set while the node is down, if it has not come back from an outage of the managers: the latest time at which a leader
+    /// can have heard it.
+    pub unheard_since: Option<Timestamp>,
 }
 
 /// Whether a node renews its lease (Docker shows `unknown`, `down`, `ready`).

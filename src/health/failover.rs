@@ -42,8 +42,7 @@ fn failed_over(claim: &VolumeClaim, now: Timestamp) -> Option<Alarm> {
     let record = claim.last_failover.as_ref().filter(|it| !claim.detached && !it.is_lossless())?;
     let breakdown = match record.copy_age_seconds() {
         age if age < record.missing_seconds() => format!(
-            " ({age}s until the node was found to be down, and the rest until it had certainly \
-             stopped writing)"
+            " ({age}s before the fault, and the rest until the service had certainly stopped)"
         ),
         _ => String::new(),
     };

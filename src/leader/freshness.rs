@@ -1,7 +1,6 @@
 //! Keeps the leader from planning with a state that is, or may be, older than that of its nodes. Leases are renewed meanwhile.
 
-use swarm_planner::TermStart;
-
+use super::observations::TermOrigin;
 use super::{LeaderLoop, TermEndReason};
 
 impl LeaderLoop {
@@ -9,9 +8,9 @@ impl LeaderLoop {
     pub(super) async fn run_term_while_current(
         &self,
         term: u64,
-        start: TermStart,
+        origin: TermOrigin,
     ) -> TermEndReason {
-        let planning = || self.run_term(term, self.env.clock.instant(), start);
+        let planning = || self.run_term(term, self.env.clock.instant(), origin);
         if let Some(ended) = self.store.freshness().while_current(planning).await {
             return ended;
         }

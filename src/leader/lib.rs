@@ -51,7 +51,7 @@ use self::timers::ReplanTimers;
 use address::LeaderAddress;
 use health_checks::ExternalInstanceHealthChecks;
 use injected_bugs::shut_down_all_outdated_tasks;
-use observations::PlannerInputBuilder;
+use observations::{PlannerInputBuilder, TermOrigin};
 
 /// How long the leader waits for a proposed batch of changes to be applied, before it proposes an empty batch to find out
 /// the outcome.
@@ -159,8 +159,10 @@ impl LeaderLoop {
                 return;
             };
             tracing::info!(term = elected.term, "this manager is now the leader");
+            // The nodes write entries as soon as they connect, which may be before the first plan.
+            let origin = TermOrigin::new(start, &self.store.view(), self.env.clock.now());
             self.leases.open();
-            let ended = self.run_term_while_current(elected.term, start).await;
+            let ended = self.run_term_while_current(elected.term, origin).await;
             start = TermStart::Succession;
             self.leases.close();
             if ended == TermEndReason::ClockSet {
@@ -175,12 +177,12 @@ impl LeaderLoop {
     }
 
     /// Runs the control loop for one leadership term.
-    async fn run_term(&self, term: u64, started: Instant, start: TermStart) -> TermEndReason {
+    async fn run_term(&self, term: u64, started: Instant, origin: TermOrigin) -> TermEndReason {
         let mut leadership = self.store.leadership();
         let (mut events, mut members) = (self.store.events(), self.raft.members());
         let base = self.store.view().time_of_new_term(self.env.clock.now());
         let mut observations = PlannerInputBuilder::new(base, started);
-        observations.start = start;
+        observations.origin = origin;
         let (mut timers, mut planner) = (ReplanTimers::default(), Planner::default());
         let mut dirty = ObjectsToReplan::All;
         let mut full_pass_due = started.after(FULL_RECONCILE_INTERVAL);
@@ -228,8 +230,9 @@ impl LeaderLoop {
             {
                 continue;
             }
-            let wake = timers.first().map_or(full_pass_due, |at| observations.instant_of(at));
-            let pause = wake.min(full_pass_due).since(self.env.clock.instant());
+            let due = self.keep_log_recent(&observations, term).await.min(full_pass_due);
+            let wake = timers.first().map_or(due, |at| observations.instant_of(at).min(due));
+            let pause = wake.since(self.env.clock.instant());
             tokio::select! {
                 biased;
                 changed = leadership.changed() => if changed.is_err() { return TermEndReason::Stopped },
@@ -239,9 +242,7 @@ impl LeaderLoop {
                     Err(RecvError::Closed) => return TermEndReason::Stopped,
                 },
                 () = self.leases.changed() => {}
-                due = self.due() => {
-                    due.into_iter().for_each(|service| dirty.mark(ObjectKey::Service(service)));
-                }
+                due = self.due() => due.into_iter().for_each(|it| dirty.mark(ObjectKey::Service(it))),
                 changed = members.changed() => if changed.is_err() { return TermEndReason::Stopped },
                 () = address.changed(&self.env, &self.timing) => {}
                 () = self.env.clock.sleep(pause) => {}

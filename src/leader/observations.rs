@@ -19,13 +19,27 @@ use super::leases::{LeaseEntry, TermLeases};
 use super::loads::ServiceLoadEntry;
 use super::stalls::MAX_REPORT_GAP;
 
+/// What came before a leadership term.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TermOrigin {
+    start: TermStart,
+    outage_start: Option<Timestamp>,
+}
+
+impl TermOrigin {
+    /// `state` must have no entry of the new term yet.
+    pub(super) fn new(start: TermStart, state: &swarm_state::State, wall: Timestamp) -> Self {
+        Self { start, outage_start: state.outage_start(state.time_of_new_term(wall)) }
+    }
+}
+
 /// Builds the planner's inputs during one leadership term. It converts between this host's monotonic clock and cluster
 /// time, the leader-assigned timestamps of the replicated state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PlannerInputBuilder {
     base: Timestamp,
     started: Instant,
-    pub(super) start: TermStart,
+    pub(super) origin: TermOrigin,
     /// The time since which other hosts can reach this leader: the start of its Raft term, or the end of the last period
     /// in which it was unreachable.
     reachable_since: Instant,
@@ -42,7 +56,7 @@ impl PlannerInputBuilder {
         Self {
             base,
             started,
-            start: TermStart::Succession,
+            origin: TermOrigin { start: TermStart::Succession, outage_start: None },
             reachable_since: started,
             is_reachable: true,
             addr: None,
@@ -97,7 +111,8 @@ impl PlannerInputBuilder {
         LeaderObservations {
             now: self.time_of(now),
             leader_since: self.base,
-            start: self.start,
+            start: self.origin.start,
+            outage_start: self.origin.outage_start,
             reachable_since: self
                 .time_of(self.reachable_since.max(self.started.after(stalls.missed))),
             stalls: stalls.recent(now),

@@ -112,7 +112,7 @@ impl RunningWorker {
             csi_plugins: settings.csi_plugins.clone(),
         };
         let network = Arc::new(overlay.clone());
-        let watchdog = Arc::new(WatchdogProcess::new(&env, &settings.run_dir, Arc::clone(&link)));
+        let watchdog = Arc::new(WatchdogProcess::new(&env, &agent_settings, Arc::clone(&link)));
         let deps = swarm_agent::AgentDependencies {
             env: env.clone(),
             runtime,

@@ -5,8 +5,8 @@
 //! A task on a node that is only silent stays for a while, or for good: see `node_loss` and `data`.
 //!
 //! A drained node still works: with start-first, a task there continues until its successor has served elsewhere for the
-//! monitor period. A service's disruption budget may also keep a task there: see `disruption`. So may a silent node:
-//! see `node_loss::is_protected`.
+//! monitor period. So do the last working replicas of a service whose other replicas are on lost hosts. A service's
+//! disruption budget may also keep a task there: see `disruption`. So may a silent node: see `node_loss::is_protected`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -137,15 +137,23 @@ pub(super) fn is_awaiting_successor(
     member: usize,
 ) -> bool {
     let task = &plan.members[member].task;
-    is_on_drained_node(pass, task) && task.status.serves() && is_replaced_first(plan)
+    is_on_drained_node(pass, task) && task.status.serves() && is_replaced_first(pass, plan)
 }
 
 /// Whether the replacement of a task on a drained node starts before that task stops.
-fn is_replaced_first(plan: &ServicePlan) -> bool {
+fn is_replaced_first(pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool {
     let restart = plan.spec.restart_policy().condition;
     // A task that is to run only once must not run a second time elsewhere.
     let runs_once = restart == Some(RestartCondition::None) || plan.spec.mode.is_job();
-    !runs_once && starts_first(plan)
+    !runs_once && (starts_first(plan) || !plan.is_exclusive && depends_on_drained_nodes(pass, plan))
+}
+
+/// Whether the loss of other hosts has left a service with working replicas on drained nodes only.
+fn depends_on_drained_nodes(pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool {
+    let live = || plan.members.iter().filter(|it| it.is_live()).map(|it| &*it.task);
+    pass.has_lost_node()
+        && live().all(|it| is_on_drained_node(pass, it) || !node_loss::works(pass, it))
+        && plan.members.iter().any(|it| node_loss::is_lost(pass, &it.task) && it.task.may_run())
 }
 
 /// Whether a task of a replicated service must leave its node, because the node is drained (and not lost) or a user is
@@ -174,7 +182,7 @@ pub(super) fn replace(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if plan.service.removing || plan.spec.is_attachment() || !pass.has_drained_node() {
         return;
     }
-    if !is_replaced_first(plan) {
+    if !is_replaced_first(pass, plan) {
         return;
     }
     for slot in plan.slots() {

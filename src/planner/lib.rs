@@ -97,6 +97,8 @@ pub struct LeaderObservations {
     pub leader_since: Timestamp,
     /// Whether the cluster had a leader just before this one.
     pub start: TermStart,
+    /// If the log shows that it had none for a while: the time by which the last one had ended.
+    pub outage_start: Option<Timestamp>,
     /// The time since which other hosts can reach this leader, not counting its stalls. Heartbeats that were missed
     /// before it do not count.
     pub reachable_since: Timestamp,

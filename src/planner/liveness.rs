@@ -36,7 +36,8 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
     for index in 0..pass.nodes.len() {
         let id = pass.nodes.id(index);
         let NodeSummary { reachability: before, since, .. } = pass.nodes.summaries()[index];
-        let found = evaluate_lease(pass, index, leases.get(&id));
+        let lease = leases.get(&id);
+        let found = evaluate_lease(pass, index, lease);
         if found.reachability == Reachability::Reachable
             && found.until.is_some_and(|at| at <= holds::soon(pass))
         {
@@ -50,8 +51,11 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
             }
             changes.returned.extend(pass.nodes.at(index).status.hold.map(|_| since));
             let now = pass.now;
+            let is_unheard = lease.is_none() && found.reachability == Reachability::Unreachable;
+            let unheard_since = pass.observed.outage_start.filter(|_| is_unheard);
             pass.nodes.edit(index, |node| {
                 node.status.hold = None;
+                node.status.unheard_since = unheard_since;
                 node.status.reachability = found.reachability;
                 node.status.since = now;
                 node.status.set_reason(found.reason);

@@ -11,7 +11,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::{Node, NodeId, Task, TaskState};
 
 use super::data::has_data_in_slots;
-use super::node_loss::{is_lost, is_protected};
+use super::node_loss::{is_lost, is_protected, works};
 use super::pass::PlanningPass;
 use super::restart::{SlotRestartDecision, has_stopping_task, is_postponed, refill, slot_need};
 use super::service_plan::ServicePlan;
@@ -69,7 +69,9 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     let wanted = usize::try_from(replicas).unwrap_or(usize::MAX);
     let is_ordered = plan.spec.replica_management() == Some(ReplicaOrderingPolicy::Ordered);
     if slots.len() > wanted {
-        for slot in scale_down_victims(pass, plan, &slots, slots.len() - wanted) {
+        let mut victims = scale_down_victims(pass, plan, &slots, slots.len() - wanted);
+        spare_last_working(pass, plan, &slots, &mut victims);
+        for slot in victims {
             let removed = plan.members.iter().filter(|it| it.task.desired == TaskState::Remove);
             if is_ordered && has_stopping_task(pass, removed) {
                 break;
@@ -114,6 +116,30 @@ fn replica_slots(pass: &PlanningPass<'_>, plan: &mut ServicePlan) -> Vec<Replica
         }
     }
     slots
+}
+
+/// Postpones the removal of one working replica while those that stay are down with their hosts. Replicas with an identity or
+/// with data are removed by their numbers, so the lost ones cannot go in its place.
+fn spare_last_working(
+    pass: &PlanningPass<'_>,
+    plan: &ServicePlan,
+    slots: &[ReplicaSlot],
+    victims: &mut Vec<usize>,
+) {
+    if !pass.has_lost_node() {
+        return;
+    }
+    let members = |slot: usize| plan.members[slots[slot].members.clone()].iter();
+    let is_working = |slot: usize| members(slot).any(|it| it.is_live() && works(pass, &it.task));
+    let is_down = |slot: usize| members(slot).any(|it| is_lost(pass, &it.task));
+    let leaving: BTreeSet<usize> = victims.iter().copied().collect();
+    let staying = || (0..slots.len()).filter(|it| !leaving.contains(it));
+    if staying().any(is_down)
+        && !staying().any(is_working)
+        && let Some(last) = victims.iter().rposition(|it| is_working(*it))
+    {
+        victims.remove(last);
+    }
 }
 
 /// Chooses the replicas (slots) to remove when a service is scaled down, as Docker does. Replicas without a running task

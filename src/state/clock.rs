@@ -9,8 +9,10 @@ use super::{Object, State};
 
 /// The difference up to which a clock agrees with cluster time.
 pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
-/// The longest time for which a leader writes no entry, so that only an outage leaves a longer gap.
-pub const MAX_IDLE_TIME: Duration = Duration::from_secs(24 * 3600);
+/// The longest time for which a leader of a cluster without volume failover writes no entry.
+const MAX_IDLE_TIME: Duration = Duration::from_secs(24 * 3600);
+/// How late a leader may be with an entry that is due.
+const ENTRY_DELAY: Duration = Duration::from_secs(5);
 /// The longest gap since the last entry that a new leader accepts on the word of its own clock.
 pub const MAX_PLAUSIBLE_OUTAGE: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The largest correction after which cron jobs do not run again for the same times, as in cron(8).
@@ -27,6 +29,22 @@ pub struct ClockCorrection {
 }
 
 impl State {
+    /// The time at which a leader writes an entry even if nothing has changed, so that only an outage leaves a longer gap. That
+    /// gap does not age a standby copy, so its start must be known as precisely as the copy's time.
+    #[must_use]
+    pub fn next_entry_due(&self) -> Timestamp {
+        let standbys = self.claims.values().filter_map(|it| it.standby.as_ref());
+        let shortest = standbys.filter(|it| it.is_for_failover).map(|it| it.every).min();
+        self.clock.after(shortest.map_or(MAX_IDLE_TIME, Duration::from_secs).min(MAX_IDLE_TIME))
+    }
+
+    /// At the start of a term at `now`, the time by which the last leader had ended; `None` if that may be just now.
+    #[must_use]
+    pub fn outage_start(&self, now: Timestamp) -> Option<Timestamp> {
+        let end = self.next_entry_due().after(ENTRY_DELAY);
+        (end < now && self.format().has(Format::OUTAGE_TIMES)).then_some(end)
+    }
+
     /// Returns cluster time for a new leader whose wall clock shows `wall`.
     #[must_use]
     pub fn time_of_new_term(&self, wall: Timestamp) -> Timestamp {
@@ -79,6 +97,7 @@ impl ClockCorrection {
                 let node = Arc::make_mut(it);
                 self.shift_all([&mut node.returned, &mut node.status.since]);
                 self.shift_all(node.status.hold.as_mut().map(|it| &mut it.until));
+                self.shift_all(&mut node.status.unheard_since);
             }
             Object::Task(it) => {
                 let task = Arc::make_mut(it);

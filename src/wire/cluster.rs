@@ -193,6 +193,7 @@ impl From<&Node> for types::Node {
                 until: it.until.0,
                 widespread: it.is_widespread,
             }),
+            unheard_since: it.status.unheard_since.unwrap_or_default().0,
         }
     }
 }
@@ -220,6 +221,7 @@ impl TryFrom<types::Node> for Node {
                     until: Timestamp(it.until),
                     is_widespread: it.widespread,
                 }),
+                unheard_since: (it.unheard_since > 0).then_some(Timestamp(it.unheard_since)),
             },
             manager: it.manager.map(ManagerStatus::try_from).transpose()?,
             certified: Role::numbered("certified", it.certified)?,

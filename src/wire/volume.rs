@@ -8,6 +8,7 @@ use swarm_domain::volume::claim::{
 };
 use swarm_domain::volume::data_set::{TaskVolume, VolumeDataSetId};
 use swarm_domain::volume::failover::{FailoverPolicy, FailoverRecord};
+use swarm_domain::volume::fault::RecordedStandby;
 use swarm_domain::volume::lease::VolumeLease;
 use swarm_domain::{ClaimId, NetworkId, NodeId, Timestamp, VolumeClaim};
 
@@ -16,7 +17,7 @@ use super::parts::{
     numbered,
 };
 use super::task::{encode_slot, slot};
-use super::{DecodeError, types};
+use super::{DecodeError, node, types};
 
 numbered!(VolumeClaimRole { Replaceable = 1, Reader = 2, Writer = 3 });
 numbered!(VolumeExistenceCertainty { Used = 0, Reserved = 1, Reported = 2 });
@@ -247,5 +248,17 @@ impl TryFrom<types::TaskVolume> for TaskVolume {
             lineage: it.lineage.into(),
             serial: it.serial,
         })
+    }
+}
+
+impl From<RecordedStandby> for node::VolumeStandbyVersion {
+    fn from(it: RecordedStandby) -> Self {
+        Self { as_of: it.as_of.0, serial: it.serial }
+    }
+}
+
+impl From<node::VolumeStandbyVersion> for RecordedStandby {
+    fn from(it: node::VolumeStandbyVersion) -> Self {
+        Self { as_of: Timestamp(it.as_of), serial: it.serial }
     }
 }

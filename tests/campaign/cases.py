@@ -95,6 +95,7 @@ SCENARIOS = (
     "two-workers:disk-hung-writer-75s+host-killed-writer-40s@70",
     "one-worker:host-stopped-manager-30s",
     "one-worker:host-rebooted-writer-30s",
+    "manager-writes:host-reverted-writer-30s",
     "one-worker:reboots",
     "three-managers:reboots",
     "three-managers:reboot-all",

@@ -38,6 +38,8 @@ class LossReport(NamedTuple):
     seen: float
     host: int
     seconds: int
+    # The part before the fault, if the report names one.
+    copy_age: int | None = None
 
 
 class Status(NamedTuple):

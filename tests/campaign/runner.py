@@ -203,8 +203,8 @@ class Runner:
         self._history.statuses.append(Status(time.time(), status["Well"], status["Verdict"], services, "route-failing" in alarms, alarms))
         for text in self._failover_alarms(status) - self._known_alarms:
             self._known_alarms.add(text)
-            if found := re.search(r"from host-(\d+)\b.*\bup to (\d+)s of writes", text):
-                self._history.reports.append(LossReport(time.time(), int(found[1]), int(found[2])))
+            if found := re.search(r"from host-(\d+)\b.*\bup to (\d+)s of writes(?: are missing \((\d+)s)?", text):
+                self._history.reports.append(LossReport(time.time(), int(found[1]), int(found[2]), int(found[3] or found[2])))
         if readiness := self._cluster.readiness(manager, timeout):
             self._history.readiness.append(readiness)
 

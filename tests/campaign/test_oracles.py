@@ -37,6 +37,12 @@ class OneWriter(unittest.TestCase):
         for history.reports, expected in ([], VIOLATION), ([LossReport(40, 2, 19)], VIOLATION), ([LossReport(40, 2, 20)], []):
             self.assertEqual(verdict(1, history), expected)
 
+    def test_only_a_hung_disk_adds_the_time_of_unflushed_writes_to_the_report(self) -> None:
+        for kind, copy_age, expected in ("disk-hung", 20, []), ("disk-hung", 50, VIOLATION), ("links-dropping", 20, VIOLATION):
+            history = made_up(writes(OLD, 0, 30) + writes(NEW, 40), fault(kind, 2, 20))
+            history.rows, history.reports = [*range(2000, 2010), *range(3000, 4000)], [LossReport(40, 2, 60, copy_age)]
+            self.assertEqual(verdict(1, history), expected)
+
 
 class Requests(unittest.TestCase):
     def test_a_request_may_fail_only_near_a_change(self) -> None:

@@ -1,6 +1,7 @@
 //! Automatic failover of volumes, with real daemons and engines.
 
 mod full;
+mod outage;
 mod pause;
 mod restore;
 

@@ -3,6 +3,7 @@
 //! and pass.
 
 mod lab;
+mod removed_tasks;
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read as _};

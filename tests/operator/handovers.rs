@@ -9,6 +9,7 @@ use swarm_domain::node::degradation::DegradationKind;
 use swarm_domain::volume::fault::{DiskFault, FailedDiskProbe, VolumeFaultReport};
 use swarm_health::AlarmName;
 use swarm_state::volumes::failover::FailoverGroup;
+use swarm_state::{Change, Object, Precondition};
 
 use super::action::Action;
 use super::cluster::TestCluster;
@@ -237,6 +238,27 @@ fn a_standby_copy_that_is_newer_than_its_source_takes_over() {
         assert_eq!(writer(&operator), to);
         assert!(operator.has_alarm(AlarmName::FailedOver));
     });
+}
+
+#[test]
+fn a_standby_copy_that_is_newer_than_the_managers_know_takes_over_only_from_an_older_source() {
+    for includes_source in [true, false] {
+        play(ServiceOption::Failover, async |mut operator| {
+            let (from, to) = operator.await_standby().await;
+            let claim = operator.cluster.view().claims.values().next().unwrap().clone();
+            let serials = operator.cluster.world().hosts[from].faults.serials.clone();
+            operator.must(Command::Wait).await;
+            if includes_source {
+                operator.cluster.world().hosts[from].faults.serials = serials;
+            }
+            let change = Change::Put { object: Object::Claim(claim), expect: Precondition::Any };
+            let store = operator.cluster.store();
+            store.propose(None, vec![change], Duration::from_secs(5)).await.unwrap();
+            operator.must(Command::Wait).await;
+            assert_eq!(writer(&operator), if includes_source { to } else { from });
+            assert_eq!(operator.has_alarm(AlarmName::FailedOver), includes_source);
+        });
+    }
 }
 
 #[test]

@@ -91,7 +91,7 @@ impl World {
                         source.renewed_at.get(&lease.volume).copied().unwrap_or_default();
                     report.expired.insert(
                         lease.volume.clone(),
-                        ExpiredLease { source: lease.source, renewed_at },
+                        ExpiredLease { source: lease.source, renewed_at, age: None },
                     );
                 }
             }

@@ -11,6 +11,7 @@ use swarm_domain::backup::retention::expired_backups;
 use swarm_domain::volume::copy::{
     ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
 };
+use swarm_domain::volume::fault::RecordedStandby;
 use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::{TaskId, Timestamp};
 use swarm_env::Env;
@@ -174,10 +175,7 @@ impl VolumeAgent {
                     let Content { history, writes } = volume.content;
                     self.work().await;
                     if pass.freeze && wanted.next_serial > 0 {
-                        self.world().hosts[self.host]
-                            .faults
-                            .serials
-                            .insert(name.clone(), wanted.next_serial);
+                        self.store_serial(name, wanted.next_serial);
                     }
                     send(line, Frame::Door(format!("{history} {writes}"))).await?;
                 }
@@ -203,6 +201,10 @@ impl VolumeAgent {
         }
         let data_set = wanted.data_set.parse().ok();
         let present = self.volume(name);
+        if let Some(version) = self.unrecorded_version(wanted) {
+            line.to.send(Bytes::new()).await?;
+            return send(line, Frame::Unrecorded(version.into())).await;
+        }
         let lineage = VolumeLineage::from(wanted.lineage.clone());
         let known = present.and_then(|_| self.world().hosts[self.host].lineages.get(name).cloned());
         if known.is_some_and(|it| it.succeeded(&lineage).is_some()) {
@@ -232,6 +234,12 @@ impl VolumeAgent {
             self.install(name, standby_version(wanted.committed, &wanted.data_set));
             return self.stage(wanted, line).await;
         }
+        self.overwrite(wanted, line).await
+    }
+
+    /// Receives a copy into the volume itself.
+    async fn overwrite(&self, wanted: &VolumeTarget, line: &mut Tunnel) -> Served {
+        let (name, data_set) = (&wanted.volume, wanted.data_set.parse().ok());
         self.world().hosts[self.host].staged.remove(name);
         self.edit(name, |volume| volume.marker = Some(NonCurrentCopyMarker::INCOMPLETE));
         line.to.send(Bytes::new()).await?;
@@ -249,11 +257,27 @@ impl VolumeAgent {
                         (!end.usable).then_some(NonCurrentCopyMarker { kind, as_of, data_set });
                     self.volume(name).ok_or_else(|| refused("the volume is gone"))?;
                     self.edit(name, |volume| volume.marker = marker);
+                    if !end.usable {
+                        self.store_serial(name, 0);
+                    }
                     return Ok(());
                 }
                 other => panic!("unexpected frame for the target of a copy: {other:?}"),
             }
         }
+    }
+
+    fn store_serial(&self, name: &str, serial: u64) {
+        self.world().hosts[self.host].faults.serials.insert(name.to_owned(), serial);
+    }
+
+    fn unrecorded_version(&self, wanted: &VolumeTarget) -> Option<RecordedStandby> {
+        let marker = self.volume(&wanted.volume)?.marker?;
+        let serial = *self.world().hosts[self.host].faults.serials.get(&wanted.volume)?;
+        let version = RecordedStandby { as_of: marker.as_of, serial };
+        (marker == standby_version(marker.as_of.0, &wanted.data_set)
+            && version.is_later_than(wanted.recorded?.into()))
+        .then_some(version)
     }
 
     /// Receives a new version of a standby copy beside the volume.
@@ -274,6 +298,7 @@ impl VolumeAgent {
                     let marker = Some(standby_version(end.as_of, &wanted.data_set));
                     let staged = Volume { content: content.unwrap(), marker };
                     self.world().hosts[self.host].staged.insert(name.clone(), staged);
+                    self.store_serial(name, wanted.next_serial);
                     return Ok(());
                 }
                 other => panic!("unexpected frame for the target of a copy: {other:?}"),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use swarm_domain::node::Availability;
+use swarm_domain::node::{Availability, Reachability};
 use swarm_domain::service::Protocol;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::mount::VolumeAffinity;
@@ -164,7 +164,7 @@ fn data_holds(state: &State, may_stop: &BTreeSet<TaskId>) {
 /// A slot has one live task (of each run of a job), or two while start-first replaces one: in an
 /// update, on a drained node, or when the slot moves. A drain that was cancelled, or a move that is
 /// over, leaves two equal tasks for a while: a plan may keep such a pair, and never creates one.
-/// Tasks on silent nodes do not count.
+/// Tasks on silent nodes do not count. While a replica is lost, a drain starts first too.
 fn slot_holds(
     state: &State,
     before: &BTreeSet<TaskId>,
@@ -187,10 +187,14 @@ fn slot_holds(
         let orders = configs.map(|config| config.as_ref().and_then(|it| it.order));
         orders.contains(&Some(swarm_domain::service::policy::UpdateOrder::StartFirst))
     });
+    let has_lost_replica = state.tasks_of(service).any(|task| {
+        let node = task.node.and_then(|id| state.node(id));
+        node.is_some_and(|it| it.status.reachability == Reachability::Unreachable)
+    });
     let moves = state.service(service).is_some_and(|it| it.moves_to(slot).is_some());
     assert!(
         tasks.len() <= 1
-            || (moves || was_there) && tasks.len() == 2
+            || (moves || was_there || has_lost_replica && leaving == 1) && tasks.len() == 2
             || start_first && (was_there || versions.len() + leaving >= tasks.len()),
         "{} live tasks in {slot:?}",
         tasks.len()

@@ -15,7 +15,9 @@ use super::leader_timeout;
 use super::suspension::{Suspension, SuspensionNeed};
 use crate::AgentHandle;
 use crate::fencing::status::{DaemonStopProgress, VolumeLeaseState};
-use crate::fencing::watchdog::{VolumeLeaseTable, WatchdogConfig, WatchdogRequest, WritePermit};
+use crate::fencing::watchdog::{
+    VolumeLeaseTable, WatchdogConfig, WatchdogRequest, WritePermit, renewal_record,
+};
 use crate::shared_state::ClusterLeaveProgress;
 
 /// How often the watchdog is told of the leader's last acknowledgement, while no deadline is near.
@@ -290,7 +292,8 @@ fn write_suspension(agent: &AgentHandle, active: Option<Timestamp>) {
 /// Returns a table in which the leases of paused tasks have expired.
 fn table_from_journal(agent: &AgentHandle) -> VolumeLeaseTable {
     let set = Arc::clone(&agent.shared.assignments.borrow());
-    let mut table = VolumeLeaseTable::default();
+    let recorded = renewal_record::read(&renewal_record::path(&agent.settings.data_dir));
+    let mut table = VolumeLeaseTable::after_renewal(recorded);
     for (task, writer) in agent.lease_config(&set, &BTreeSet::new()).writers {
         let reason = agent.shared.status(task).and_then(|it| it.pause_reason());
         if reason == Some(PauseReason::LeaseExpired) {

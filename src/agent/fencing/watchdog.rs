@@ -20,6 +20,7 @@ mod kill_timer;
 mod process;
 mod promises;
 mod renewal;
+pub(super) mod renewal_record;
 mod table;
 
 use std::collections::BTreeSet;
@@ -122,6 +123,8 @@ pub struct LeaseWatchdog {
     connector: watch::Sender<Option<DirectTunnelConnector>>,
     /// Signalled after each request of the daemon.
     requests: watch::Sender<()>,
+    /// Signalled after each renewal that this node grants.
+    grants: watch::Sender<()>,
     renewal_due: Notify,
 }
 
@@ -140,6 +143,7 @@ impl LeaseWatchdog {
             state: Mutex::new(WatchdogState { table: VolumeLeaseTable::default(), containers }),
             connector: watch::Sender::default(),
             requests: watch::Sender::default(),
+            grants: watch::Sender::default(),
             renewal_due: Notify::new(),
         }
     }

@@ -92,11 +92,15 @@ impl VolumeManager {
         }
         let root = self.runtime.create_volume(&name, &Labels::new()).await;
         let root = root?;
-        swap(directory, &root)?;
-        // Under its new name, the data is no longer a copy of another volume.
-        if marker::read(&root).is_some_and(|it| it.kind != InactiveVolumeCopyKind::Incomplete) {
-            marker::remove(&root)?;
-        }
-        Ok(Some(name))
+        let directory = directory.to_owned();
+        super::storage::blocking(&self.scope, move || {
+            swap(&directory, &root)?;
+            // Under its new name, the data is no longer a copy of another volume.
+            if marker::read(&root).is_some_and(|it| it.kind != InactiveVolumeCopyKind::Incomplete) {
+                marker::remove(&root)?;
+            }
+            Ok(Some(name))
+        })
+        .await
     }
 }

@@ -18,6 +18,7 @@ use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::{VolumeAdoption, VolumeSupersession};
 
 use super::error::VolumeError;
+use super::storage::blocking;
 use super::tree::MARKER_FILE;
 use super::{VolumeManager, refused, staging};
 
@@ -96,6 +97,23 @@ fn superseded_as_of(root: &Path, until: Timestamp) -> Timestamp {
 }
 
 impl VolumeManager {
+    /// Changes a volume's marker on a blocking thread, one change at a time: if its disk hangs, the agent must go on, and the
+    /// managers' retries must not use up the threads.
+    async fn change_marker<T: Send + 'static>(
+        &self,
+        volume: &str,
+        change: impl FnOnce() -> Result<T, VolumeError> + Send + 'static,
+    ) -> Result<T, TunnelError> {
+        let lock = self.lock_volume(&format!("{volume}/{MARKER_FILE}")).await.map_err(|_| {
+            TunnelError::Unavailable(format!("the disk of its volume {volume} does not respond"))
+        })?;
+        let changed = blocking(&self.scope, move || {
+            let _lock = lock;
+            change()
+        });
+        Ok(changed.await?)
+    }
+
     /// Promotes this node's copy of a volume to the live one, so that containers may use it, by removing the file that
     /// marks it as a copy. The manager's request may ask for a dry run instead (`begin` is false).
     pub(crate) async fn adopt(
@@ -111,21 +129,25 @@ impl VolumeManager {
             let version = staging::version(Timestamp(as_of), data_set.parse().ok());
             self.install_standby(&volume, &root, version).await?;
         }
-        match read(&root) {
-            Some(NonCurrentCopyMarker { kind: InactiveVolumeCopyKind::Incomplete, .. }) => {
-                return Err(TunnelError::Refused(format!(
-                    "its volume {volume} is an incomplete copy, because the transfer was \
+        let (name, directory) = (volume.clone(), root.clone());
+        let had_marker = self.change_marker(&volume, move || {
+            let marker = read(&directory);
+            if marker.is_some_and(|it| it.kind == InactiveVolumeCopyKind::Incomplete) {
+                return Err(VolumeError::Refused(format!(
+                    "its volume {name} is an incomplete copy, because the transfer was \
                      interrupted or is still running"
                 )));
             }
-            Some(_) if begin => {
-                remove(&root)?;
-                self.discard_staging_in_background(volume.clone(), root.clone());
+            if begin {
+                marker.map(|_| remove(&directory)).transpose()?;
+                super::lineage::advance(&name, &directory, &lineage.into());
             }
-            Some(_) | None => {}
+            Ok(marker.is_some())
+        });
+        if had_marker.await? && begin {
+            self.discard_staging_in_background(volume, root);
         }
         if begin {
-            super::lineage::advance(&volume, &root, &lineage.into());
             self.shared.volume_changes.send_modify(|count| *count += 1);
         }
         tunnel.to.send(Bytes::new()).await?;
@@ -139,18 +161,16 @@ impl VolumeManager {
         wanted: VolumeSupersession,
         tunnel: Tunnel,
     ) -> Result<(), TunnelError> {
-        let root = self.runtime.volume_dir(&wanted.volume).await.map_err(refused)?;
-        if let Some(root) = root.filter(|root| read(root).is_none()) {
-            let as_of = superseded_as_of(&root, Timestamp(wanted.until));
-            let data_set = wanted.data_set.parse().ok();
-            write(
-                &root,
-                NonCurrentCopyMarker { kind: InactiveVolumeCopyKind::Superseded, as_of, data_set },
-            )?;
-            tracing::info!(
-                volume = wanted.volume,
-                "marked this node's copy of a volume as outdated (superseded)"
-            );
+        let VolumeSupersession { volume, data_set, until } = wanted;
+        let root = self.runtime.volume_dir(&volume).await.map_err(refused)?;
+        let marked = self.change_marker(&volume, move || {
+            let Some(root) = root.filter(|root| read(root).is_none()) else { return Ok(false) };
+            let (kind, data_set) = (InactiveVolumeCopyKind::Superseded, data_set.parse().ok());
+            let as_of = superseded_as_of(&root, Timestamp(until));
+            write(&root, NonCurrentCopyMarker { kind, as_of, data_set }).map(|()| true)
+        });
+        if marked.await? {
+            tracing::info!(volume, "marked this node's copy of a volume as outdated (superseded)");
         }
         self.shared.volume_changes.send_modify(|count| *count += 1);
         tunnel.to.send(Bytes::new()).await?;

@@ -2,16 +2,21 @@
 //!
 //! The source stores a serial after each update of the standby copy, before the managers commit the same one with that copy. So
 //! a lower serial than theirs shows that the standby copy is newer. The file lies beside the volume's files, as the lineage does.
+//!
+//! The standby node stores the serial too. If the snapshot includes the only manager, that node tells it what it has forgotten.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use swarm_domain::Task;
-use swarm_domain::volume::fault::VolumeFault;
+use swarm_domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
+use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_domain::volume::fault::{RecordedStandby, VolumeFault};
 use swarm_env::{AsyncTaskScope, files};
 use swarm_runtime::{Error, Runtime};
 
 use super::error::VolumeError;
+use super::marker;
 use super::storage::failed_at;
 use crate::shared_state::SharedState;
 
@@ -20,7 +25,24 @@ fn path(root: &Path) -> PathBuf {
 }
 
 pub(super) fn store(root: &Path, serial: u64) -> Result<(), VolumeError> {
-    files::replace(&path(root), serial.to_string().as_bytes()).map_err(failed_at(&path(root)))
+    let stored = match serial {
+        0 => files::remove(&path(root)),
+        _ => files::replace(&path(root), serial.to_string().as_bytes()),
+    };
+    stored.map_err(failed_at(&path(root)))
+}
+
+/// Returns the version of a standby copy, if it is later than the one that the managers know.
+pub(super) fn unrecorded_version(
+    root: &Path,
+    data_set: Option<VolumeDataSetId>,
+    known: RecordedStandby,
+) -> Option<RecordedStandby> {
+    let is_standby = |it: &NonCurrentCopyMarker| {
+        it.kind == InactiveVolumeCopyKind::Standby && it.data_set == data_set
+    };
+    let as_of = marker::read(root).filter(is_standby)?.as_of;
+    Some(RecordedStandby { as_of, serial: read(root).ok()? }).filter(|it| it.is_later_than(known))
 }
 
 /// A snapshot from before the first update has no file.

@@ -99,7 +99,8 @@ impl VolumeManager {
             return Ok(());
         }
         let _lock = self.lock_volume(volume).await?;
-        if !install(root, version)? {
+        let root = root.to_owned();
+        if !blocking(&self.scope, move || install(&root, version)).await? {
             let time = version.as_of.brief();
             let text = format!("it does not have the standby copy of {time} of volume {volume}");
             return Err(TunnelError::Refused(text));
@@ -116,12 +117,14 @@ impl VolumeManager {
         committed: Option<NonCurrentCopyMarker>,
     ) -> Result<PathBuf, VolumeError> {
         if let Some(committed) = committed {
-            return prepare(&root, committed);
+            return blocking(&self.scope, move || prepare(&root, committed)).await;
         }
-        marker::write(&root, NonCurrentCopyMarker::INCOMPLETE)?;
-        // A late request to install a staged version must not replace the newer data of this transfer.
-        self.discard_staging(&root).await?;
-        Ok(root)
+        blocking(&self.scope, move || {
+            marker::write(&root, NonCurrentCopyMarker::INCOMPLETE)?;
+            // A late request to install a staged version must not replace the newer data of this transfer.
+            discard(&root).map(|()| root)
+        })
+        .await
     }
 
     async fn discard_staging(&self, root: &Path) -> Result<(), VolumeError> {

@@ -58,6 +58,7 @@ pub(super) struct VolumeCopyTarget {
     data_set: Option<VolumeDataSetId>,
     /// The cache of a standby copy that is updated again and again.
     cache: Option<VolumeDigestCache>,
+    serial: u64,
 }
 
 impl VolumeCopyTarget {
@@ -76,6 +77,7 @@ impl VolumeCopyTarget {
             checked_size: 0,
             data_set: None,
             cache: None,
+            serial: 0,
         }
     }
 
@@ -83,6 +85,11 @@ impl VolumeCopyTarget {
     /// the received volume is kept as a standby copy for failover, the file that marks it as such records this ID.
     pub(super) fn with_data_set(self, data_set: Option<VolumeDataSetId>) -> Self {
         Self { data_set, ..self }
+    }
+
+    /// Sets the [serial](super::serial) to store with the complete copy; 0 for none.
+    pub(super) fn with_serial(self, serial: u64) -> Self {
+        Self { serial, ..self }
     }
 
     /// Does not read the files that are unchanged since an earlier transfer with the same cache.
@@ -341,6 +348,7 @@ impl VolumeCopyTarget {
         if end.usable {
             marker::remove(place)?;
         } else if marker::read(place).is_some() {
+            super::serial::store(place, self.serial)?;
             let (as_of, data_set) = (Timestamp(end.as_of), self.data_set);
             return marker::write(
                 place,

@@ -7,16 +7,24 @@
 //! Until the installation, the standby node keeps the previous version of every volume. An agent of format 4 has no staging
 //! directories: it writes in place, and answers the request for the installation with a check that the copy is complete.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use swarm_dispatcher::{ContainerResumption, StandbyVersion, VolumeCopyPassKind, VolumeTransfer};
-use swarm_domain::{Format, NodeId, Timestamp};
+use swarm_dispatcher::{
+    ContainerResumption, StandbyVersion, TransferRequest, VolumeCopyPassKind, VolumeTransfer,
+};
+use swarm_domain::volume::claim::StandbyCopy;
+use swarm_domain::volume::fault::RecordedStandby;
+use swarm_domain::{Format, NodeId, Timestamp, VolumeClaim};
+use swarm_state::State;
 use swarm_state::volumes::copies::CurrentVolumeCopy;
+use swarm_state::volumes::failover::FailoverGroup;
 
+use super::put_claims;
 use super::steps::ProgressEvent;
 use super::transfers::NodeToNodeVolumeTransfer;
-use crate::{App, Error};
+use crate::{App, ChangeOrigin, Error};
 
 /// Writes a new version of standby copies into their staging directories, and returns its point in time. No container resumes
 /// before all volumes are read, so the copies are as of one moment.
@@ -75,6 +83,47 @@ pub(super) fn next_serial(app: &App, copy: &CurrentVolumeCopy) -> u64 {
             && source.is_some_and(|it| it.agent_supports(Format::VOLUME_FAULTS))
     });
     if is_stored { app.env.clock.now().0.max(copy.serial().saturating_add(1)) } else { 0 }
+}
+
+/// The latest version that the node `to` is known to have, if it keeps a volume's standby copy. Versions from before the source
+/// got the volume have the serials of another node.
+pub(super) fn recorded_version(
+    state: &State,
+    copy: &CurrentVolumeCopy,
+    to: NodeId,
+) -> Option<RecordedStandby> {
+    let standby = copy.standby().filter(|it| it.node == to)?;
+    let as_of = copy.claims().iter().map(|it| it.since).fold(standby.copied, Timestamp::max);
+    let version = RecordedStandby { as_of, serial: standby.serial };
+    state.format().has(Format::VOLUME_FAULTS).then_some(version)
+}
+
+/// Records a version of a standby copy that the managers did not know, as after the only one was put back to a snapshot. If the
+/// source was put back too, the next update finds that it lacks the version's serial.
+pub(super) async fn record_version(
+    app: &App,
+    request: &TransferRequest,
+    RecordedStandby { as_of, serial }: RecordedStandby,
+) -> Result<(), Error> {
+    let TransferRequest { volume, from, to, .. } = request;
+    app.change(&ChangeOrigin::daemon(), |read| {
+        let view = &read.view;
+        let copy = view.data().claimed_copy(*from, volume);
+        let copy = copy.filter(|it| recorded_version(view, it, *to) == request.recorded);
+        let copy = copy.ok_or_else(changed_meanwhile)?;
+        // The volumes of a failover group are updated together.
+        let group = FailoverGroup::of(view, *from, volume)
+            .filter(|_| copy.standby().is_some_and(|it| it.is_for_failover));
+        let copies =
+            group.as_ref().map_or_else(|| std::slice::from_ref(&copy), FailoverGroup::copies);
+        let recorded = |claim: &Arc<VolumeClaim>| {
+            let standby = claim.standby.clone().filter(|it| it.node == *to)?;
+            let standby = Some(StandbyCopy { copied: as_of, serial, after_stop: None, ..standby });
+            Some(VolumeClaim { standby, ..VolumeClaim::clone(claim) })
+        };
+        Ok(put_claims(view, copies.iter().flat_map(CurrentVolumeCopy::claims).filter_map(recorded)))
+    })
+    .await
 }
 
 pub fn changed_meanwhile() -> Error {

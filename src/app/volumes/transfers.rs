@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use swarm_dispatcher::{
-    TransferProgress, TransferRequest, TunnelError, VolumeCopyPassKind, VolumeCopyRole,
-    VolumeTransfer,
+    TransferProgress, TransferRequest, TransferStart, TunnelError, VolumeCopyPassKind,
+    VolumeCopyRole, VolumeTransfer,
 };
 use swarm_domain::access::Permission;
 use swarm_domain::container::RegistryAuth;
@@ -21,7 +21,7 @@ use super::choices::source_node;
 use super::destination::{DestinationChoice, announce};
 use super::maintenance::is_lost;
 use super::moves::{self, MovePlan, await_end, is_under_way};
-use super::staging::next_serial;
+use super::staging::{next_serial, record_version, recorded_version};
 use super::steps::{self, ProgressEvent, ProgressReceiver, ProgressSender};
 use super::users::{qualified_name, tasks_using};
 use super::{failover, standby};
@@ -288,6 +288,7 @@ impl NodeToNodeVolumeTransfer {
             staged_beside: self.staged_beside,
             serial: copy.as_ref().map_or(0, CurrentVolumeCopy::serial),
             next_serial: self.next_serial,
+            recorded: copy.as_ref().and_then(|it| recorded_version(&view, it, *to)),
             data_set: copy.as_ref().and_then(CurrentVolumeCopy::data_set),
             lineage: view.data().lineage_on(*from, volume),
             keeps_superseded: view.data().is_superseded_before_restore(*to, volume),
@@ -295,7 +296,16 @@ impl NodeToNodeVolumeTransfer {
                 view.data().reported(*to, volume).is_some_and(|it| it.marker.is_none())
             }),
         };
-        self.app.tunnels().map_err(broken)?.start_transfer(&route).await
+        match self.app.tunnels().map_err(broken)?.start_transfer(&route).await? {
+            TransferStart::Started(transfer) => Ok(transfer),
+            TransferStart::Unrecorded(version) => {
+                record_version(&self.app, &route, version).await.map_err(broken)?;
+                Err(TunnelError::Refused(format!(
+                    "the standby copy on {} is newer than the managers had recorded: try again",
+                    target.title()
+                )))
+            }
+        }
     }
 
     /// Runs the final round of copying a volume. Afterwards the destination node has a complete copy that is marked as a

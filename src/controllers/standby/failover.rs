@@ -189,10 +189,12 @@ async fn update_or_fail_over(
     if let Err(error) = recorded.await {
         tracing::debug!(volume = key.volume, %error, "failed to record the error of a standby copy");
     }
-    // A handover does not wait for the retry of an update from before it.
+    // A handover does not wait for the retry of an update from before it, and neither does the check of a source whose standby
+    // copy has turned out to be newer.
+    let situation = |it: &FailoverGroup<'_>| (it.handover_cause(), it.copied());
     for _ in 0..RETRY_DELAY.as_secs() {
-        let cause = app.store().and_then(|it| Ok(key.find(&it.view())?.handover_cause()));
-        if cause.is_ok_and(|it| it != group.handover_cause()) {
+        let now = app.store().and_then(|it| Ok(situation(&key.find(&it.view())?)));
+        if now.is_ok_and(|it| it != situation(&group)) {
             break;
         }
         app.env.clock.sleep(Duration::from_secs(1)).await;

@@ -29,8 +29,11 @@ pub(super) async fn relay_frames(
         let kind = VolumeFrame::decode(data.clone()).ok().and_then(|frame| frame.kind);
         let passed = match kind {
             Some(
-                reports
-                @ (Frame::Ready(_) | Frame::Kept(_) | Frame::Progress(_) | Frame::Passed(_)),
+                reports @ (Frame::Ready(_)
+                | Frame::Kept(_)
+                | Frame::Unrecorded(_)
+                | Frame::Progress(_)
+                | Frame::Passed(_)),
             ) => reports_sender.send(Ok(reports)).await.is_ok(),
             // The other node's own error is more informative than this failed send.
             _ => to.send(data).await.is_ok(),

@@ -232,6 +232,8 @@ impl Format {
     pub const ADMIN_OWNERSHIP: Self = Self(9);
     /// Nodes report the faults of volumes and the shutdown of their hosts, and a standby copy has a serial.
     pub const VOLUME_FAULTS: Self = Self(9);
+    /// A leader writes entries often enough to date its end, and the managers date the renewals of volume leases.
+    pub const OUTAGE_TIMES: Self = Self(9);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(9);
 

@@ -90,7 +90,8 @@ pub fn down_message(node: &str) -> String {
 #[must_use]
 pub fn blocked_replacement_message(reasons: &str) -> String {
     format!(
-        "the update order is start-first and no replacement can start elsewhere: {reasons}; add \
-         capacity, or run `swarm service update --update-order stop-first SERVICE`"
+        "a replacement must run first, and none can start elsewhere: {reasons}; add capacity, or start \
+         the nodes that are down; if the update order is start-first, you can also run \
+         `swarm service update --update-order stop-first SERVICE`"
     )
 }

@@ -119,7 +119,7 @@ pub struct FailoverRecord {
     pub from_host: String,
     /// The point in time whose data the standby copy had.
     pub copied: Timestamp,
-    /// When the node was found to be down; for a removed node, the time of the failover.
+    /// When the node was found to be down or its disk failed; for a removed node, the time of the failover.
     pub lost_at: Timestamp,
     /// The time by which the lost node had certainly stopped writing; `None` in records of data format version 5.
     pub fenced_at: Option<Timestamp>,

@@ -59,6 +59,22 @@ pub struct FailedDiskProbe {
     pub since: Timestamp,
 }
 
+/// A version of a standby copy, with the [serial](super::claim::StandbyCopy::serial) that its source has stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordedStandby {
+    pub as_of: Timestamp,
+    pub serial: u64,
+}
+
+impl RecordedStandby {
+    /// Whether the managers have lost the record of this version, given the one that they know. A later serial alone belongs to
+    /// an update that was not installed, and a later time alone to a copy that was made by hand.
+    #[must_use]
+    pub fn is_later_than(self, known: Self) -> bool {
+        self.as_of > known.as_of && self.serial > known.serial
+    }
+}
+
 /// The faults that a node has found in its volumes, by volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]

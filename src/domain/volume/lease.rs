@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::node::UnreachableReason;
 use crate::task::Slot;
-use crate::{ClaimId, NetworkId, Node, NodeId, ServiceSpec, Task, TaskId, Timestamp};
+use crate::{ClaimId, Nanos, NetworkId, Node, NodeId, ServiceSpec, Task, TaskId, Timestamp};
 
 /// The TCP port on its gateway address at which a standby node renews leases.
 pub const LEASE_PORT: u16 = 2378;
@@ -136,6 +136,18 @@ impl VolumeLeaseReport {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
+
+    /// Dates the renewals that are not in the `known` report. A report that was delayed gets a later time, which never
+    /// understates a loss.
+    pub fn date(&mut self, known: Option<&Self>, now: Timestamp) {
+        for (volume, lease) in &mut self.expired {
+            let Some(age) = lease.age else { continue };
+            let before = known.and_then(|it| it.expired.get(volume));
+            let before = before.filter(|it| (it.source, it.age) == (lease.source, lease.age));
+            lease.renewed_at =
+                before.map_or_else(|| now.before(age.duration()), |it| it.renewed_at);
+        }
+    }
 }
 
 /// A standby node's statement that its promise has expired, and that it waits for the source no longer.
@@ -144,8 +156,11 @@ impl VolumeLeaseReport {
 pub struct ExpiredLease {
     /// The node that held the lease.
     pub source: NodeId,
-    /// When the standby node last renewed the lease; zero if it never did.
+    /// The latest time at which the standby node can have renewed the lease.
     pub renewed_at: Timestamp,
+    /// How long before the statement that was, from which a manager derives `renewed_at` on the cluster's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub age: Option<Nanos>,
 }
 
 impl Node {

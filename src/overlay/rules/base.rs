@@ -361,6 +361,7 @@ pub(crate) fn removed_task(task: RemovedTask, ipv6: Option<Ipv6Addr>) -> Ruleset
     let (mut fragment, addr) = (RulesetFragment::default(), task.addr);
     if task.is_at_most_once {
         fragment.member("inet swarm fenced", addr.to_string());
+        ipv6.iter().for_each(|addr| fragment.member("inet swarm fenced6", addr.to_string()));
     }
     fragment.member("inet swarm gone", addr.to_string());
     ipv6.iter().for_each(|addr| fragment.member("inet swarm gone6", addr.to_string()));

@@ -105,7 +105,8 @@ impl RulesetBatch {
         keys: impl Iterator<Item = &'k str>,
     ) -> Option<()> {
         let name = set.strip_prefix("inet swarm ");
-        let name = name.filter(|name| matches!(*name, "fenced" | "gone" | "gone6" | "unready"))?;
+        let name = name
+            .filter(|name| matches!(*name, "fenced" | "fenced6" | "gone" | "gone6" | "unready"))?;
         let encoded = |key: &str| key.parse::<IpAddr>().map(|addr| element(&octets(addr), None));
         let elements = keys.map(encoded).collect::<Result<Vec<_>, _>>().ok()?;
         let set = [text(1, TABLE), text(2, name), nested(3, &elements)];

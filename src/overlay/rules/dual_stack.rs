@@ -21,6 +21,7 @@ pub(super) const FIXED: &str = "	set mygw6 { type ifname . ipv6_addr; }
 	set here6 { type ipv6_addr; }
 	set virtual6 { type ipv6_addr; }
 	set gone6 { type ipv6_addr; }
+	set fenced6 { type ipv6_addr; }
 	set hosts6 { type ipv6_addr; }
 	set subnets6 { type ipv6_addr; flags interval; }
 	map services6 { type ipv6_addr : verdict; }
@@ -43,6 +44,7 @@ pub(super) const FIXED: &str = "	set mygw6 { type ifname . ipv6_addr; }
 		ip6 daddr @gone6 jump nobody
 		jump judge6
 		ct state established,related accept
+		ip6 saddr @fenced6 iifname @bridges drop
 		iifname @bridges ct state invalid drop
 		oifname @bridges ct state invalid drop
 		iifname @bridges oifname @bridges iifname . oifname != @samenet drop

@@ -143,7 +143,7 @@ impl State {
                 (TaskRelocationOutcome::Blocked, blocked_replacement_message(reason))
             }
             (None, Some(_)) => {
-                let reason = "the task stops once its replacement is ready, because the update order is start-first";
+                let reason = "the task stops once its replacement is ready";
                 (TaskRelocationOutcome::WaitsForReplacement, reason.to_owned())
             }
             (None, None) => (TaskRelocationOutcome::Stopping, String::new()),

@@ -24,7 +24,7 @@ use swarm_domain::node::{Reachability, UnreachableReason};
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::{StandbyCopy, VolumeExistenceCertainty};
 use swarm_domain::volume::failover::{FailoverPolicy, seconds_rounded_up};
-use swarm_domain::volume::fault::{DiskFault, VolumeFault};
+use swarm_domain::volume::fault::VolumeFault;
 use swarm_domain::volume::mount::NodeBoundVolume;
 use swarm_domain::{Format, Node, NodeId, ServiceSpec, Timestamp, VolumeClaim};
 
@@ -73,8 +73,8 @@ pub struct FailoverPlan {
     pub to: NodeId,
     /// The point in time whose data the standby copies have.
     pub copied: Timestamp,
-    /// When the writers ended, if that is known. Otherwise, when their node was found to be down or last reached the standby
-    /// node; the present time if it is up or was removed.
+    /// When the writers ended or their disk failed, if that is known. Otherwise, when their node was found to be down or last
+    /// reached the standby node; the present time if it is up or was removed.
     pub lost_at: Timestamp,
     /// The time by which all writers on the lost node have certainly stopped.
     pub fenced_at: Timestamp,
@@ -362,18 +362,21 @@ impl<'a> FailoverGroup<'a> {
         // Removing a node is the user's statement that it is switched off.
         let Some(source) = self.state.node(self.node) else { return Ok(at_once) };
         if let Some(cause) = self.handover_cause() {
-            // A node that is up would have reported that a hung disk works again. A failing one may complete some writes.
-            let is_hung = cause == HandoverCause::Fault(VolumeFault::Disk(DiskFault::Hung));
-            let end = last_write(self.disks_dead_since().filter(|_| is_hung).unwrap_or(now));
+            // A program that confirms writes before it flushes them goes on doing so until it is stopped.
+            let lost_at = last_write(self.disks_dead_since().unwrap_or(now));
             let not_before = self.handover_time(source, cause);
-            return Ok(FailoverPlan { lost_at: end, fenced_at: end, not_before, ..at_once });
+            return Ok(FailoverPlan { lost_at, not_before, ..at_once });
         }
         if is_lossless {
             return Ok(at_once);
         }
         let down_since = down_since(source).unwrap_or(now);
         let fencing = self.fencing(source, to)?;
-        let lost_at = down_since.max(fencing.renewed_at.min(now));
+        let renewed_at = fencing.renewed_at.min(now);
+        // An earlier release forgets its renewals when its host reboots.
+        let unheard_since =
+            source.status.unheard_since.filter(|_| to.agent_supports(Format::OUTAGE_TIMES));
+        let lost_at = unheard_since.unwrap_or(down_since).max(renewed_at);
         let is_rebooting = source.status.reason() == Some(UnreachableReason::Left)
             && source.writers_stopped_at().is_some()
             && !self.has_writing_task();
@@ -383,7 +386,7 @@ impl<'a> FailoverGroup<'a> {
             fenced_at: last_write(lost_at.after(fencing.delay)),
             delay,
             // While the standby node was away too, the fault may have been the managers' own.
-            not_before: Some(lost_at.max(to.status.since).after(delay)),
+            not_before: Some(down_since.max(renewed_at).max(to.status.since).after(delay)),
             ..at_once
         })
     }

@@ -682,6 +682,19 @@ pub struct VolumeTarget {
     /// a copy that is marked as superseded is kept under another name, whatever its data set
     #[prost(bool, tag = "61")]
     pub keep_superseded: bool,
+    /// as in VolumeSource; the node stores it once it has the whole copy
+    #[prost(uint64, tag = "62")]
+    pub next_serial: u64,
+    /// of its standby copy; with a later one, the node only answers `unrecorded`
+    #[prost(message, optional, tag = "63")]
+    pub recorded: ::core::option::Option<VolumeStandbyVersion>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeStandbyVersion {
+    #[prost(uint64, tag = "1")]
+    pub as_of: u64,
+    #[prost(uint64, tag = "2")]
+    pub serial: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NeededImage {
@@ -702,7 +715,7 @@ pub struct VolumeFrame {
     pub key: ::prost::bytes::Bytes,
     #[prost(
         oneof = "volume_frame::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 30, 31, 32"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 30, 31, 32, 33"
     )]
     pub kind: ::core::option::Option<volume_frame::Kind>,
 }
@@ -767,6 +780,9 @@ pub mod volume_frame {
         /// M to S: fail if the volume has changed since that pass; else answer `passed`
         #[prost(bool, tag = "32")]
         Verify(bool),
+        /// T to M, alone: its standby copy is later than the managers know
+        #[prost(message, tag = "33")]
+        Unrecorded(super::VolumeStandbyVersion),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -124,6 +124,9 @@ pub struct Node {
     /// format 7
     #[prost(message, optional, tag = "14")]
     pub hold: ::core::option::Option<ReplacementHold>,
+    /// format 9; 0: not set
+    #[prost(uint64, tag = "15")]
+    pub unheard_since: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplacementHold {

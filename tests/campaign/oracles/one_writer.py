@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from ..activity import COPY_SECONDS
-from ..history import History
+from ..history import History, LossReport
 from ..manual import Limit, Seconds
 from ..records import DATABASE, Task, Write
 from ..truth import ORDERLY, VOLUME_BROKEN, Truth, is_announced, moments, with_faults
@@ -46,7 +46,7 @@ def _losses(history: History, tasks: dict[Task, list[Write]], stored: set[int]) 
     replaced = [writes[0].end for _, writes in copies[1:]] + [history.end]
     for (host, writes), end in zip(copies, replaced, strict=False):
         missing = [it for it in writes if it.row not in stored]
-        stated = next((it.seconds for it in history.reports if it.host == host and it.seen > writes[0].end), None)
+        stated = next((it for it in history.reports if it.host == host and it.seen > writes[0].end), None)
         first, last = min((it.end for it in missing), default=0), max((it.start for it in missing), default=0)
         text = f"{len(missing)} of {len(writes)} rows that host-{host} has confirmed are missing"
         if missing:
@@ -55,10 +55,16 @@ def _losses(history: History, tasks: dict[Task, list[Write]], stored: set[int]) 
                 yield Finding(f"{text}, although {reason}")
         if stated is None and missing and not any("data-rolled-back" in it.alarms for it in history.statuses if it.seen > last):
             yield Finding(f"{text}, but status reports no loss")
-        if stated is not None and not last - first <= stated <= max(last - first, 0) + MAX_OVERSTATEMENT_SECONDS:
-            yield Finding(f"{text}, but status reports {stated} s")
+        if stated and (stated.seconds < last - first or _flushed_loss(history, stated) > max(last - first, 0) + MAX_OVERSTATEMENT_SECONDS):
+            yield Finding(f"{text}, but status reports {stated.seconds} s")
     if history.leftovers and all(it.row in stored for _, writes in copies for it in writes):
         yield Finding(f"no row is missing, but these copies are left over: {', '.join(history.leftovers)}")
+
+
+def _flushed_loss(history: History, report: LossReport) -> int:
+    """The reported loss of a database that confirms only what it has flushed, and so nothing once its disk hangs."""
+    has_hung = Truth(history, history.start, report.seen).has(report.host, {"disk-hung", "datadisk-hung"})
+    return report.copy_age if has_hung and report.copy_age is not None else report.seconds
 
 
 def _needless_loss(history: History, host: int, first: float, replaced: float) -> str:

@@ -95,3 +95,10 @@ fn the_cluster_stores_the_running_restores_of_volumes() {
     let cluster = swarm_domain::Cluster { volume_restores, ..swarm_state::fixtures::cluster() };
     assert_encoding_ends_with(Object::Cluster(Arc::new(cluster)), text.as_bytes());
 }
+
+#[test]
+fn a_node_stores_since_when_no_leader_has_heard_it() {
+    let mut node = swarm_state::fixtures::node(1);
+    node.status.unheard_since = Some(Timestamp(5));
+    assert_encoding_ends_with(Object::Node(Arc::new(node)), &[0x78, 5]);
+}

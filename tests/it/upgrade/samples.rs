@@ -101,6 +101,7 @@ fn node() -> Node {
             addr: Some(IpAddr::V6("2001:db8::7".parse().unwrap())),
             applied: Revision(299),
             hold: None,
+            unheard_since: None,
         },
         manager: Some(ManagerStatus {
             raft_id: RaftId(17),

@@ -209,6 +209,7 @@ fn node_status() -> impl Strategy<Value = NodeStatus> {
                 until: Timestamp(applied | 1),
                 is_widespread: since % 4 == 0,
             }),
+            unheard_since: (since % 3 == 0).then_some(Timestamp(applied | 1)),
         },
     )
 }

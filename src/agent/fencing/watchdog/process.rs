@@ -4,7 +4,6 @@
 //! program has changed. A file lock ensures that there is only one. On `SIGUSR1`, it lifts its deadlines and exits, for a
 //! downgrade.
 
-use std::ffi::OsStr;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -30,7 +29,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 
 use super::containers::HostContainers;
-use super::{LeaseWatchdog, VolumeLeaseTable, WatchdogLink, WatchdogRequest};
+use super::{LeaseWatchdog, VolumeLeaseTable, WatchdogLink, WatchdogRequest, renewal_record};
+use crate::AgentSettings;
 
 /// The name of the control socket in the run directory.
 const SOCKET_FILE: &str = "lease-watchdog.sock";
@@ -72,6 +72,7 @@ impl Clock for BootClock {
 pub struct WatchdogProcess {
     clock: BootClock,
     socket: PathBuf,
+    renewal_record: PathBuf,
     /// The source of the node's identity.
     link: Arc<dyn ManagerLink>,
     connection: Mutex<Option<Connection>>,
@@ -86,9 +87,14 @@ struct Connection {
 
 impl WatchdogProcess {
     #[must_use]
-    pub fn new(env: &Env, run_dir: &Path, link: Arc<dyn ManagerLink>) -> Self {
-        let clock = BootClock(Arc::clone(&env.clock));
-        Self { clock, socket: run_dir.join(SOCKET_FILE), link, connection: Mutex::default() }
+    pub fn new(env: &Env, settings: &AgentSettings, link: Arc<dyn ManagerLink>) -> Self {
+        Self {
+            clock: BootClock(Arc::clone(&env.clock)),
+            socket: settings.run_dir.join(SOCKET_FILE),
+            renewal_record: renewal_record::path(&settings.data_dir),
+            link,
+            connection: Mutex::default(),
+        }
     }
 
     /// Kills the watchdog of a node whose agent does not run.
@@ -151,6 +157,7 @@ impl WatchdogLink for WatchdogProcess {
     async fn start(&self) -> io::Result<()> {
         let mut command = helper_process::command("lease-watchdog");
         command.arg0("swarm").arg(std::path::absolute(&self.socket)?);
+        command.arg(std::path::absolute(&self.renewal_record)?);
         command.envs(std::env::var_os("PATH").map(|it| ("PATH", it)));
         let mut child = command.spawn()?;
         while UnixStream::connect(&self.socket).await.is_err() {
@@ -184,16 +191,21 @@ async fn receive<T: DeserializeOwned>(stream: &mut BufReader<UnixStream>) -> io:
     }
 }
 
-/// Runs the watchdog process, given the path of its control socket.
-pub fn run(socket: &OsStr) -> ExitCode {
+/// Runs the watchdog process, given the paths of its control socket and of its record of renewals.
+pub fn run(socket: &Path, record: &Path) -> ExitCode {
     // The process has the node's private key.
     nix::sys::prctl::set_dumpable(false).ok();
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let served = executor.and_then(|executor| executor.block_on(serve(Path::new(socket))));
+    let served = executor.and_then(|executor| {
+        let served = executor.block_on(serve(socket, record));
+        // A write to a disk that hangs must not delay the exit.
+        executor.shutdown_background();
+        served
+    });
     if served.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-async fn serve(socket: &Path) -> io::Result<()> {
+async fn serve(socket: &Path, record: &Path) -> io::Result<()> {
     let system = Env::system();
     let clock: Arc<dyn Clock> = Arc::new(BootClock(Arc::clone(&system.clock)));
     let locked = clock.timeout(LOCK_TIMEOUT, lock(socket, &*clock)).await;
@@ -221,6 +233,7 @@ async fn serve(socket: &Path) -> io::Result<()> {
             Ok(())
         }
         () = watchdog.run() => Ok(()),
+        () = renewal_record::keep(&watchdog, record, &scope) => Ok(()),
         () = control => Ok(()),
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swarm_domain::Timestamp;
 use swarm_domain::volume::lease::ExpiredLease;
+use swarm_domain::{Nanos, Timestamp};
 use swarm_env::Instant;
 
 use super::config::{GrantedLease, SourceStatus};
@@ -20,6 +20,8 @@ const RELEASE_VALIDITY: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Promises {
     by_volume: BTreeMap<String, Promise>,
+    /// The latest time at which an earlier process can have renewed any lease.
+    inherited: Option<Timestamp>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -32,9 +34,21 @@ struct Promise {
     /// Until when the source counts as having given up its lease.
     released_until: Instant,
     is_reported_expired: bool,
+    /// While the promise is reported as expired: since when.
+    #[serde(default)]
+    expired_at: Timestamp,
 }
 
 impl Promises {
+    pub(super) fn after_renewal(inherited: Option<Timestamp>) -> Self {
+        Self { inherited, ..Self::default() }
+    }
+
+    /// Returns the time of the last renewal by an earlier process, which is the present `time` unless it has left a record.
+    pub(super) fn inherit(&mut self, time: Timestamp) -> Timestamp {
+        *self.inherited.get_or_insert(time)
+    }
+
     /// Promises to start no task on a copy for the time `expiry`. Returns `false` to refuse the renewal.
     pub(super) fn grant(
         &mut self,
@@ -70,6 +84,7 @@ impl Promises {
         &mut self,
         leases: &BTreeMap<String, GrantedLease>,
         now: Instant,
+        time: Timestamp,
     ) -> BTreeMap<String, ExpiredLease> {
         self.by_volume.retain(|volume, it| now < it.until || leases.contains_key(volume));
         let mut expired = BTreeMap::new();
@@ -82,12 +97,15 @@ impl Promises {
             };
             if promise.is_reported_expired {
                 promise.refused_until = now.after(RETRACTION_DELAY);
+            } else {
+                promise.expired_at = time;
             }
             promise.is_reported_expired = is_gone && now >= promise.until;
             if promise.is_reported_expired {
-                let renewed_at = promise.renewed_at;
-                expired
-                    .insert(volume.clone(), ExpiredLease { source: lease.source.node, renewed_at });
+                let renewed_at = promise.renewed_at.max(self.inherited.unwrap_or_default());
+                let age = Some(Nanos(promise.expired_at.0.saturating_sub(renewed_at.0)));
+                let source = lease.source.node;
+                expired.insert(volume.clone(), ExpiredLease { source, renewed_at, age });
             }
         }
         expired
@@ -113,7 +131,7 @@ mod tests {
     fn may_take_over(promises: &mut Promises, status: SourceStatus, now: u64) -> bool {
         let lease =
             GrantedLease { source: LeasePeer { node: NodeId::default(), addr: None }, status };
-        !promises.report(&[("db".to_owned(), lease)].into(), at(now)).is_empty()
+        !promises.report(&[("db".to_owned(), lease)].into(), at(now), Timestamp(now)).is_empty()
     }
 
     #[test]
@@ -128,12 +146,25 @@ mod tests {
     }
 
     #[test]
+    fn a_renewal_before_a_reboot_counts_from_its_record_or_else_from_the_reboot() {
+        let source = LeasePeer { node: NodeId::default(), addr: None };
+        let leases = [("db".to_owned(), GrantedLease { source, status: Lost })].into();
+        for (recorded, age) in [(Some(Timestamp(10)), 110), (None, 20)] {
+            let mut promises = Promises::after_renewal(recorded);
+            promises.inherit(Timestamp(100));
+            let ages =
+                [120, 130].map(|it| promises.report(&leases, at(it), Timestamp(it))["db"].age);
+            assert_eq!(ages, [Some(Nanos(age)); 2]);
+        }
+    }
+
+    #[test]
     fn a_promise_outlives_the_lease_and_an_expiry_is_retracted_before_the_next_one() {
         let promises = &mut Promises::default();
         assert!(may_take_over(promises, Lost, 50));
         assert!(!grant(promises, 100) && !may_take_over(promises, Lost, 101));
         assert_eq!([102, 103].map(|it| grant(promises, it)), [false, true]);
-        promises.report(&BTreeMap::new(), at(104));
+        promises.report(&BTreeMap::new(), at(104), Timestamp(104));
         assert_eq!([117, 118].map(|it| promises.outstanding(at(it)).len()), [1, 0]);
     }
 }

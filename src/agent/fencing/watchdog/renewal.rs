@@ -98,6 +98,7 @@ impl LeaseWatchdog {
         let request = VolumeLeaseRequest::decode(tunnel.from.next().await.ok()??).ok()?;
         let clock = &self.env.clock;
         let volumes = self.state().table.grant(source, request, clock.instant(), clock.now());
+        self.grants.send_if_modified(|()| !volumes.is_empty());
         tunnel.to.send(VolumeLeaseGrant { volumes }.encode_to_vec().into()).await.ok()
     }
 }

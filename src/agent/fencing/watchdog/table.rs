@@ -79,7 +79,8 @@ impl VolumeLeaseTable {
         let is_first = self.config == WatchdogConfig::default();
         let before = std::mem::replace(&mut self.config, config);
         if is_first {
-            self.assume_renewals(now, time);
+            let renewed_at = self.promises.inherit(time);
+            self.assume_renewals(now, renewed_at);
         }
         let mut removed = std::mem::take(&mut self.writers);
         for (task, config) in &self.config.writers {
@@ -105,8 +106,13 @@ impl VolumeLeaseTable {
         }
         self.held.retain(|volume, _| self.config.held.contains_key(volume));
         self.advance(now);
-        self.expired = self.promises.report(&self.config.granted, now);
+        self.expired = self.promises.report(&self.config.granted, now, time);
         removed
+    }
+
+    /// Creates a table that follows one whose last renewal is known.
+    pub(crate) fn after_renewal(recorded: Option<Timestamp>) -> Self {
+        Self { promises: Promises::after_renewal(recorded), ..Self::default() }
     }
 
     /// Treats a lease as expired, because a pause has outlasted the watchdog that knew of it.

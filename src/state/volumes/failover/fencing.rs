@@ -15,7 +15,7 @@ use crate::volumes::group::VolumeGroupMember;
 pub(super) struct WriterFencing {
     /// The time after the node was found to be down, and after `renewed_at`, by which it has certainly stopped its writers.
     pub(super) delay: Duration,
-    /// When the standby node last renewed a lease of the group; zero if it never did.
+    /// The latest time at which the standby node can have renewed a lease of the group.
     pub(super) renewed_at: Timestamp,
 }
 

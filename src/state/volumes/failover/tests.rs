@@ -1,12 +1,13 @@
 //! Tests of the failover decision. The model-based test plays it together with the planner and the use cases.
 
 use serde_json::{Value, json};
+use swarm_domain::cluster::timing::Timing;
 use swarm_domain::node::{Availability, ManagerStatus, Membership};
 use swarm_domain::volume::ReportedVolume;
 use swarm_domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
-use swarm_domain::volume::fault::{FailedDiskProbe, VolumeFaultReport};
-use swarm_domain::volume::lease::{FencingMode, VolumeLeaseReport};
+use swarm_domain::volume::fault::{DiskFault, FailedDiskProbe, VolumeFaultReport};
+use swarm_domain::volume::lease::{ExpiredLease, FencingMode, VolumeLeaseReport};
 use swarm_domain::{ClaimId, Cluster, Task, TaskState};
 
 use super::*;
@@ -259,7 +260,7 @@ fn both_the_service_and_its_task_must_run_at_most_once() {
 }
 
 #[test]
-fn a_hung_disk_ends_the_ageing_of_the_copy_and_the_reported_loss() {
+fn a_hung_disk_ends_the_ageing_of_the_copy_but_not_the_unflushed_writes() {
     let mut fixture = Fixture::with_standby(&failover_labels());
     let probe = FailedDiskProbe { fault: DiskFault::Hung, since: Timestamp::default() };
     let disks = VOLUMES.map(|it| (it.to_owned(), probe)).into();
@@ -268,7 +269,29 @@ fn a_hung_disk_ends_the_ageing_of_the_copy_and_the_reported_loss() {
     report.date(Some(&report.clone()), at(500));
     fixture.edit_node(1, |node| node.description.as_mut().unwrap().volume_faults = report);
     assert_eq!(fixture.step(9_000), FailoverStep::StopWriters(VolumeFault::Disk(DiskFault::Hung)));
-    assert_eq!(fixture.group().plan(at(9_000)).unwrap().missing_seconds(), 7);
+    let plan = fixture.group().plan(at(130)).unwrap();
+    assert_eq!((plan.lost_at, plan.missing_seconds()), (at(107), 30));
+}
+
+#[test]
+fn a_copy_does_not_age_while_nobody_can_renew_the_lease() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    let held = VOLUMES.map(|it| (it.to_owned(), FencingMode::Standby(node_id(2)))).into();
+    fixture.report_leases(|it| it.held = held);
+    fixture.lose(1, at(5_000));
+    fixture.edit_node(1, |node| node.status.unheard_since = Some(at(140)));
+    let mut renewed_until = |second| {
+        let lease = ExpiredLease { source: node_id(1), renewed_at: at(second), age: None };
+        fixture.edit_node(2, |node| {
+            let leases = &mut node.description.as_mut().unwrap().volume_leases;
+            leases.expired = VOLUMES.map(|it| (it.to_owned(), lease)).into();
+        });
+        fixture.group().plan(at(5_001)).map(|it| (it.lost_at, it.not_before))
+    };
+    let due = Some(at(5_000).after(Timing::DEFAULT.volume_lease_expiry()));
+    assert_eq!(renewed_until(0), Ok((at(140), due)));
+    assert_eq!(renewed_until(150), Ok((at(150), due)));
+    assert!(matches!(renewed_until(4_000), Err(FailoverObstacle::TooOld { .. })));
 }
 
 #[test]
