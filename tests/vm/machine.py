@@ -1,4 +1,4 @@
-"""A virtual machine with the Debian package installed. It is emulated, so that it needs no KVM, and its disks are overlays of the images."""
+"""A virtual machine with the Debian package installed. It is emulated, so that it needs no KVM, and never changes the images."""
 import json
 import os
 import subprocess
