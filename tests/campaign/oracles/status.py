@@ -60,7 +60,7 @@ def _cannot_fail_over(history: History, host: int, time: float) -> bool:
     # A host may work again before the lab has seen its start.
     faults = [it._replace(end=it.lifted) for it in history.injections]
     lost = with_faults(history, [*faults, Injection("host-killed", host, 0, since, since, time, time)])
-    return not any(Truth(lost, moment).can_start(it) for moment in moments(since, time) for it in successors(history, host, time))
+    return not any(Truth(lost, at).can_start(it) for at in (*moments(since, time), time) for it in successors(history, host, time))
 
 
 def _hidden_failure(history: History, status: Status) -> str:
