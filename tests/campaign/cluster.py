@@ -215,13 +215,13 @@ class Cluster:
         return "" if len(hosts) == len(self.hosts) else f"the share is written from the hosts {hosts}"
 
     def _failover_problem(self, writer: int, standby: int) -> str:
-        if (copies := self.copies(1)) != (writer, standby):
-            return f"the volume and its standby copy are on the hosts {copies}, not on {writer} and {standby}"
         volume = self._current_volume(1)
+        if (copies := self.copies(1)) != (writer, standby):
+            return f"the volume and its standby copy are on the hosts {copies}, not on {writer} and {standby}: {volume}"
         # The oracles count on a fresh copy, which an earlier case may have prevented.
         copied = (volume.get("Copy") or {}).get("Of")
         if not copied or time.time() - datetime.fromisoformat(copied).timestamp() > self.layout.copy_interval + COPY_SECONDS:
-            return f"the standby copy is of {copied}"
+            return f"the standby copy is old: {volume}"
         state = volume.get("Failover") or {}
         # Nobody would decide on a failover after the loss of the only manager.
         return "" if state.get("Ready") or self.managers == [writer] else f"the volume could not fail over: {state}"

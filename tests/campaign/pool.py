@@ -68,6 +68,9 @@ class Pool:
                 return Runner(cluster, case)
         except LabError as error:
             print(f"{case} gets a new lab: {error}\n", end="")
+            directory = self._out / str(case) / "previous-lab"
+            directory.mkdir()
+            _keep_logs(cluster, directory)
         cluster.down()
         return None
 

@@ -226,3 +226,10 @@ class FalseReadiness(Judged):
             self.accepts(history)
             history.readiness.insert(2, Readiness(40, 2, True))
             self.rejects(5, history, "Ready")
+
+    def test_a_hung_disk_of_the_volumes_takes_the_node_down(self) -> None:
+        history = made_up(HEALTHY, fault("datadisk-hung", 3))
+        history.statuses = [Status(50, False, "", [], False, ["node-degraded"])]
+        self.accepts(history)
+        history.statuses = [Status(50, False, "", [], False, ["node-down"])]
+        self.rejects(5, history, "is down")

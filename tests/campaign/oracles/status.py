@@ -1,6 +1,6 @@
 """Rule 5: if the route's clients have failed for a minute, `status` is not well and names the service, and a message has been sent.
 If none has failed and nothing is broken, it is well. A rollback of the database raises an alarm. A volume is ready for failover only
-if the loss of its host would lead to one, and otherwise there is an alarm.
+if the loss of its host would lead to one, and otherwise there is an alarm. A fault of the volumes' disk alone takes no node down.
 """
 import itertools
 from collections.abc import Iterator
@@ -27,6 +27,9 @@ def check(history: History) -> Iterator[Finding]:
         yield Finding(f"from {history.at(first.seen)} to {history.at(last.seen)}, {text}; status says: {first.verdict}")
     yield from _silent_rollbacks(history)
     yield from _false_readiness(history)
+    if history.injections and all(it.kind in ("datadisk-full", "datadisk-hung") for it in history.injections):
+        if down := [it.seen for it in history.statuses if "node-down" in it.alarms]:
+            yield Finding(f"from {history.at(down[0])} to {history.at(down[-1])}, a node is down, although its daemon works")
 
 
 def _silent_rollbacks(history: History) -> Iterator[Finding]:
