@@ -68,3 +68,36 @@ fn a_host_without_a_daemon_replies_to_a_task_that_it_had_given_up() {
         lab.try_docker(3, &["exec", &client, "timeout", "2", "wget", "-qO-", "http://db/"]).ok
     });
 }
+
+#[test]
+fn the_last_working_replica_outlasts_a_scale_down_and_a_drain() {
+    let lab = Lab::cluster(3, 1);
+    let services =
+        [("plain", ""), ("scaled", ""), ("budget", "--label swarm.disruption.min-available=1")];
+    for (name, flags) in services {
+        create(&lab, &format!("--detach --name {name} --replicas 3 {flags}"), "exec sleep inf");
+    }
+    let on_host = |host| services.map(|(name, _)| lab.containers(host, name));
+    lab.until("each host has a replica of each", || {
+        (1..=3).flat_map(on_host).all(|it| it.len() == 1)
+    });
+    let last = on_host(1);
+    ["2", "3"].into_iter().for_each(|host| lab.act(&["isolate", host]));
+    lab.until("two hosts are down", || lab.ready() == 1);
+
+    swarm(&lab, "service scale --detach scaled=1");
+    let drain = lab.try_swarm(1, &["node", "drain", "--timeout", "8s", "host-1"]);
+    println!("{}\n{}", drain.out, drain.err);
+    assert!(
+        !drain.ok && services.iter().all(|(name, _)| drain.err.contains(name)),
+        "{}",
+        drain.err
+    );
+    assert_eq!(on_host(1), last);
+
+    lab.act(&["heal"]);
+    lab.until("the drain ends", || on_host(1).iter().all(Vec::is_empty));
+    lab.until("the replicas run on the other hosts", || {
+        services.map(|(name, _)| lab.all_containers(&[2, 3], name).len()) == [3, 1, 3]
+    });
+}
