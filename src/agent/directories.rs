@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use swarm_domain::node::usage::DirectoryDiskSpace;
+use swarm_domain::volume::fault::DiskFault;
 use swarm_runtime::DataDirectory;
 
 use super::AgentHandle;
@@ -26,6 +27,12 @@ impl AgentHandle {
     /// Sets the message about the resource that this host is short of; empty if it lacks none.
     pub fn set_shortage(&self, reason: String) {
         publish_if_changed(&self.shared.shortage, reason);
+    }
+
+    /// Sets why this manager's Raft log takes no entries.
+    pub fn set_raft_log_fault(&self, fault: Option<DiskFault>) {
+        let report = &self.shared.volume_faults;
+        report.send_if_modified(|it| std::mem::replace(&mut it.raft_log, fault) != fault);
     }
 
     /// Returns the bytes in the large logs of running tasks that are not rotated, by the name of the service.

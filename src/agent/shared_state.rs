@@ -104,7 +104,7 @@ pub(super) struct SharedState {
     pub(super) daemon_stop: watch::Sender<DaemonStopProgress>,
     /// Whether a write to the journal has hung for so long that the node sends no heartbeats; written by `session`.
     pub(super) is_disk_hanging: watch::Sender<bool>,
-    /// Its disks are written by `fencing/disk_probe`, and the rest by `volume/serial`.
+    /// Its disks are written by `fencing/disk_probe`, the serials by `volume/serial`, and the Raft log's fault by the node.
     pub(super) volume_faults: watch::Sender<VolumeFaultReport>,
     /// Number of tasks that are waiting to stop until all nodes have removed them from load balancing. Written by the
     /// task runners.

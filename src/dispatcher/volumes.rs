@@ -12,7 +12,7 @@ use prost::Message as _;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::volume::claim::SupersededCopy;
 use swarm_domain::volume::data_set::VolumeDataSetId;
-use swarm_domain::volume::fault::RecordedStandby;
+use swarm_domain::volume::fault::NumberedStandbyVersion;
 use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::{Labels, NodeId, Timestamp};
 use swarm_env::AsyncTaskScope;
@@ -61,7 +61,7 @@ pub struct TransferRequest {
     /// The serial that both nodes store once the source has sent a consistent state; 0 for none.
     pub next_serial: u64,
     /// If the target has the volume's standby copy: the latest version that the managers know it to have.
-    pub recorded: Option<RecordedStandby>,
+    pub recorded: Option<NumberedStandbyVersion>,
 }
 
 /// The result of a request for a transfer.
@@ -69,7 +69,7 @@ pub struct TransferRequest {
 pub enum TransferStart {
     Started(VolumeTransfer),
     /// The target has this version of the standby copy, which is later than the recorded one, and has changed nothing.
-    Unrecorded(RecordedStandby),
+    Unrecorded(NumberedStandbyVersion),
 }
 
 /// Whether a volume's containers keep running, are paused or have stopped during one incremental copy pass of a transfer.

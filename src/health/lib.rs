@@ -69,7 +69,7 @@ pub use facts::{
 pub use image_volumes::image_volume_warnings;
 pub use images::LocalImageIndex;
 pub use nodes::raised_alarms_of_node;
-pub use quorum::SelfFencingTasks;
+pub use quorum::{SelfFencingTasks, why_no_commits};
 pub use report::{ClusterSummary, HealthRecommendation, HealthReport, report, report_on_services};
 pub use reported::alarms_to_report;
 pub use route_conflicts::RouteConflictWarnings;

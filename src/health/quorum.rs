@@ -83,6 +83,19 @@ impl SelfFencingTasks {
     }
 }
 
+/// Returns why the managers can store no change, as far as this manager knows. The replicated state cannot show that.
+#[must_use]
+pub fn why_no_commits(facts: &HealthInputs<'_>) -> Option<String> {
+    let (local, state) = (facts.local, facts.state?);
+    if local.has_leader == Some(false) {
+        return Some("the managers have no leader".to_owned());
+    }
+    let own = state.node(local.node?).filter(|it| state.is_needed_to_commit(it))?;
+    let write_error = local.log_disk.as_ref().and_then(|it| it.write_error.as_ref());
+    let reason = write_error.or_else(|| local.unfit_reasons.first())?;
+    Some(format!("the manager {} stores no changes: {reason}", own.title()))
+}
+
 /// Returns the message of the alarm `no-quorum`.
 pub(super) fn alarm_text(facts: &HealthInputs<'_>) -> String {
     let mut fencing = SelfFencingTasks::default();
@@ -125,4 +138,31 @@ pub(super) fn remedies(facts: &HealthInputs<'_>) -> Vec<Remedy> {
 fn changed_address(facts: &HealthInputs<'_>) -> Option<IpAddr> {
     let known = facts.state?.node(facts.local.node?)?.manager?.addr.ip();
     facts.local.addr.filter(|addr| *addr != known)
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_state::Precondition;
+    use swarm_state::fixtures::{commit, put, small};
+
+    use super::*;
+    use crate::tests::{at, healthy_status, managers, voter};
+    use crate::{LocalNodeStatus, RaftLogDiskSpace};
+
+    #[test]
+    fn a_fault_of_one_manager_stops_commits_only_if_the_quorum_needs_it() {
+        let (mut one, three) = (small(), managers());
+        commit(&mut one, vec![put(voter(1), Precondition::Any)]).0.unwrap();
+        let stops = |local: LocalNodeStatus| {
+            let facts = |state| HealthInputs { now: at(1), local: &local, state: Some(state) };
+            [&one, &three].map(|it| why_no_commits(&facts(it)).is_some())
+        };
+        let log_disk = Some(RaftLogDiskSpace { free: 0, write_error: Some("full".to_owned()) });
+        let unfit_reasons = vec!["stalled".to_owned()];
+        assert_eq!(stops(healthy_status()), [false, false]);
+        assert_eq!(stops(LocalNodeStatus { log_disk, ..healthy_status() }), [true, false]);
+        assert_eq!(stops(LocalNodeStatus { unfit_reasons, ..healthy_status() }), [true, false]);
+        let has_leader = Some(false);
+        assert_eq!(stops(LocalNodeStatus { has_leader, ..healthy_status() }), [true, true]);
+    }
 }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use swarm_api::NodeDiagnostics;
 use swarm_domain::node::ReportedAlarm;
+use swarm_domain::volume::fault::DiskFault;
 use swarm_health::HealthInputs;
-use swarm_raft::Store;
+use swarm_raft::{LeaderIneligibilityReason, RaftMemberHealth, Store};
 
 use super::membership::NodeHandle;
 
@@ -20,7 +22,7 @@ pub async fn report(node: NodeHandle) {
     let mut reported: Vec<ReportedAlarm> = Vec::new();
     for check in (0..CHECKS_PER_TEXT_REFRESH).cycle() {
         clock.tick(POLL_INTERVAL).await;
-        let local = node.collect_vitals().local;
+        let NodeDiagnostics { local, raft, .. } = node.collect_vitals();
         let view = node.inner.store.borrow().as_ref().map(Store::view);
         let facts = HealthInputs { now: clock.now(), local: &local, state: view.as_deref() };
         let alarms = swarm_health::alarms_to_report(&facts);
@@ -30,6 +32,14 @@ pub async fn report(node: NodeHandle) {
         }
         if let Some(agent) = &node.inner.parts.borrow().agent {
             agent.report_alarms(reported.clone());
+            agent.set_raft_log_fault(raft.as_ref().and_then(log_fault));
         }
     }
+}
+
+fn log_fault(raft: &RaftMemberHealth) -> Option<DiskFault> {
+    if raft.space_error.is_some() {
+        return Some(DiskFault::Full);
+    }
+    raft.unfit_reasons.contains(&LeaderIneligibilityReason::Disk).then_some(DiskFault::Hung)
 }

@@ -11,6 +11,8 @@ use super::{Object, State};
 pub const CLOCK_TOLERANCE: Duration = Duration::from_secs(5);
 /// The longest time for which a leader of a cluster without volume failover writes no entry.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(24 * 3600);
+/// The same with volume failover. Only a write shows whether the managers could still decide on one.
+const MAX_IDLE_TIME_WITH_FAILOVER: Duration = Duration::from_secs(20);
 /// How late a leader may be with an entry that is due.
 const ENTRY_DELAY: Duration = Duration::from_secs(5);
 /// The longest gap since the last entry that a new leader accepts on the word of its own clock.
@@ -35,7 +37,8 @@ impl State {
     pub fn next_entry_due(&self) -> Timestamp {
         let standbys = self.claims.values().filter_map(|it| it.standby.as_ref());
         let shortest = standbys.filter(|it| it.is_for_failover).map(|it| it.every).min();
-        self.clock.after(shortest.map_or(MAX_IDLE_TIME, Duration::from_secs).min(MAX_IDLE_TIME))
+        let with_failover = |every| Duration::from_secs(every).min(MAX_IDLE_TIME_WITH_FAILOVER);
+        self.clock.after(shortest.map_or(MAX_IDLE_TIME, with_failover))
     }
 
     /// At the start of a term at `now`, the time by which the last leader had ended; `None` if that may be just now.

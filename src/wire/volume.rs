@@ -8,7 +8,7 @@ use swarm_domain::volume::claim::{
 };
 use swarm_domain::volume::data_set::{TaskVolume, VolumeDataSetId};
 use swarm_domain::volume::failover::{FailoverPolicy, FailoverRecord};
-use swarm_domain::volume::fault::RecordedStandby;
+use swarm_domain::volume::fault::NumberedStandbyVersion;
 use swarm_domain::volume::lease::VolumeLease;
 use swarm_domain::{ClaimId, NetworkId, NodeId, Timestamp, VolumeClaim};
 
@@ -251,13 +251,13 @@ impl TryFrom<types::TaskVolume> for TaskVolume {
     }
 }
 
-impl From<RecordedStandby> for node::VolumeStandbyVersion {
-    fn from(it: RecordedStandby) -> Self {
+impl From<NumberedStandbyVersion> for node::VolumeStandbyVersion {
+    fn from(it: NumberedStandbyVersion) -> Self {
         Self { as_of: it.as_of.0, serial: it.serial }
     }
 }
 
-impl From<node::VolumeStandbyVersion> for RecordedStandby {
+impl From<node::VolumeStandbyVersion> for NumberedStandbyVersion {
     fn from(it: node::VolumeStandbyVersion) -> Self {
         Self { as_of: Timestamp(it.as_of), serial: it.serial }
     }

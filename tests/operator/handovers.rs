@@ -28,6 +28,7 @@ const FAULT_TEXT: &str = "its disk has a fault, or it is shutting down";
 #[derive(Debug, Default)]
 pub(super) struct HostFaults {
     pub(super) disk: Option<FailedDiskProbe>,
+    state_disk: Option<DiskFault>,
     is_shutting_down: bool,
     /// The serial files of the volumes.
     pub(super) serials: BTreeMap<String, u64>,
@@ -78,7 +79,9 @@ impl Host {
         let before = description.clone();
         let HostFaults { disk, is_shutting_down, behind, .. } = &self.faults;
         let disks = self.volumes.keys().filter_map(|it| Some((it.clone(), (*disk)?))).collect();
-        description.volume_faults = VolumeFaultReport { disks, behind: behind.clone() };
+        let state_disk = self.faults.state_disk;
+        description.volume_faults =
+            VolumeFaultReport { disks, state_disk, raft_log: None, behind: behind.clone() };
         let kind = match is_shutting_down {
             true => Some(DegradationKind::ShuttingDown),
             false => disk.map(|_| DegradationKind::Shortage),
@@ -199,6 +202,47 @@ fn a_volume_leaves_a_disk_that_hangs_or_fails() {
             assert_eq!(writer(&operator), to);
             assert!(operator.has_alarm(AlarmName::FailedOver));
             assert_ne!(operator.await_standby().await.1, from, "its disk is still broken");
+        });
+    }
+}
+
+#[test]
+fn no_volume_is_ready_while_a_disk_of_its_standby_host_accepts_no_writes() {
+    let breaks: [fn(&TestCluster, usize, DiskFault); 2] =
+        [TestCluster::break_disk, |it, host, fault| {
+            it.edit_host(host, |it| it.faults.state_disk = Some(fault));
+        }];
+    for (fault, break_disk) in DISK_FAULTS.into_iter().flat_map(|it| breaks.map(|how| (it, how))) {
+        play(ServiceOption::Failover, async |mut operator| {
+            let (from, _) = operator.await_standby().await;
+            assert!(!operator.has_alarm(AlarmName::FailoverUnready));
+            for host in (0..HOSTS).filter(|it| *it != from) {
+                break_disk(&operator.cluster, host, fault);
+            }
+            operator.cluster.env.clock.sleep(Duration::from_secs(2)).await;
+            assert!(operator.has_alarm(AlarmName::FailoverUnready), "{fault:?}");
+            for host in 0..HOSTS {
+                operator.cluster.repair(host);
+                operator.cluster.edit_host(host, |it| it.faults.state_disk = None);
+            }
+            operator.await_standby().await;
+            assert!(!operator.has_alarm(AlarmName::FailoverUnready), "{fault:?}");
+        });
+    }
+}
+
+#[test]
+fn a_standby_host_whose_disk_hangs_or_fails_is_replaced_at_once() {
+    for fault in [DiskFault::Hung, DiskFault::Failing] {
+        play(ServiceOption::Failover, async |mut operator| {
+            let (from, first) = operator.await_standby().await;
+            // Such a host often takes no tasks either, which alone would leave the copy there.
+            operator.cluster.edit_host(first, |it| it.faults.is_shutting_down = true);
+            operator.cluster.break_disk(first, fault);
+            operator.cluster.env.clock.sleep(Duration::from_secs(10)).await;
+            let view = operator.cluster.view();
+            let plan = FailoverGroup::all(&view)[0].readiness(view.clock).unwrap();
+            assert!(![from, first].map(host_id).contains(&plan.to));
         });
     }
 }

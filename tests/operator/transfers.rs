@@ -11,7 +11,7 @@ use swarm_domain::backup::retention::expired_backups;
 use swarm_domain::volume::copy::{
     ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
 };
-use swarm_domain::volume::fault::RecordedStandby;
+use swarm_domain::volume::fault::NumberedStandbyVersion;
 use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::{TaskId, Timestamp};
 use swarm_env::Env;
@@ -271,10 +271,10 @@ impl VolumeAgent {
         self.world().hosts[self.host].faults.serials.insert(name.to_owned(), serial);
     }
 
-    fn unrecorded_version(&self, wanted: &VolumeTarget) -> Option<RecordedStandby> {
+    fn unrecorded_version(&self, wanted: &VolumeTarget) -> Option<NumberedStandbyVersion> {
         let marker = self.volume(&wanted.volume)?.marker?;
         let serial = *self.world().hosts[self.host].faults.serials.get(&wanted.volume)?;
-        let version = RecordedStandby { as_of: marker.as_of, serial };
+        let version = NumberedStandbyVersion { as_of: marker.as_of, serial };
         (marker == standby_version(marker.as_of.0, &wanted.data_set)
             && version.is_later_than(wanted.recorded?.into()))
         .then_some(version)

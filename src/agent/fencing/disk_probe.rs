@@ -1,5 +1,5 @@
-//! Finds out whether the file systems of the volumes with failover accept writes. The managers decide what follows
-//! (`state/volumes/failover/handover`).
+//! Finds out whether the file systems that a failover concerns accept writes. The managers decide what follows
+//! (`state/volumes/failover/{handover,readiness}`).
 //!
 //! A node whose journal hangs for long sends no heartbeats, so they cannot ask it to stop its writers. If the disk of a volume
 //! has failed too, it lets its volume leases expire instead.
@@ -24,6 +24,15 @@ use crate::AgentHandle;
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// The free space below which no program can be expected to write. The blocks that are reserved for root do not count.
 const NO_SPACE: u64 = 1 << 20;
+
+/// What a probe writes beside.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum ProbeTarget {
+    /// The current copy or the standby copy of a volume.
+    Volume(String),
+    /// The journal of a standby node, which records each task before it starts.
+    State,
+}
 
 /// What one probe has found.
 #[derive(Clone, Copy, Debug)]
@@ -53,27 +62,30 @@ impl DiskReading {
     }
 }
 
-/// Probes each volume for as long as it has a standby node or a fault.
+/// Probes each target for as long as a failover concerns it, or it has a fault.
 pub(super) async fn run(agent: AgentHandle) {
     let mut sets = agent.assignments();
     let (mut probed, mut probes) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
-        for volume in agent.volumes_with_standby(&sets.borrow_and_update()) {
-            if probed.insert(volume.clone()) {
-                probes.push(agent.probe_disk(volume));
+        for target in agent.probe_targets(&sets.borrow_and_update()) {
+            if probed.insert(target.clone()) {
+                probes.push(agent.probe_disk(target));
             }
         }
         tokio::select! {
             biased;
-            Some(volume) = probes.next() => drop(probed.remove(&volume)),
+            Some(target) = probes.next() => drop(probed.remove(&target)),
             changed = sets.changed() => if changed.is_err() { return },
         }
     }
 }
 
 impl AgentHandle {
-    fn volumes_with_standby(&self, set: &AssignmentSet) -> Vec<String> {
-        self.leases_with_standby(set).map(|it| it.volume.clone()).collect()
+    fn probe_targets(&self, set: &AssignmentSet) -> Vec<ProbeTarget> {
+        let with_standby = set.volume_leases().filter(|it| it.standby.is_some());
+        let is_standby = set.volume_leases().any(|it| it.standby == Some(self.settings.node));
+        let volumes = with_standby.map(|it| ProbeTarget::Volume(it.volume.clone()));
+        volumes.chain(is_standby.then_some(ProbeTarget::State)).collect()
     }
 
     /// Whether the node lets its volume leases expire, and then gives them up.
@@ -82,27 +94,32 @@ impl AgentHandle {
             && self.shared.volume_faults.borrow().broken_disk().is_some()
     }
 
-    /// Returns the volume when it needs no more probes.
-    async fn probe_disk(&self, volume: String) -> String {
+    /// Returns the target when it needs no more probes.
+    async fn probe_disk(&self, target: ProbeTarget) -> ProbeTarget {
         let (mut root, mut fault) = (None, None);
         while fault.is_some()
-            || self.volumes_with_standby(&self.shared.assignments.borrow()).contains(&volume)
+            || self.probe_targets(&self.shared.assignments.borrow()).contains(&target)
         {
             self.deps.env.clock.sleep(PROBE_INTERVAL).await;
             // The engine is asked once, since it fails together with its disk.
             if root.is_none() {
-                root = self.deps.runtime.volume_dir(&volume).await.ok().flatten();
+                root = match &target {
+                    ProbeTarget::Volume(name) => {
+                        self.deps.runtime.volume_dir(name).await.ok().flatten()
+                    }
+                    ProbeTarget::State => Some(self.settings.data_dir.clone()),
+                };
             }
             let Some(root) = &root else { continue };
-            let reading = self.read_disk(&volume, root.clone()).await;
+            let reading = self.read_disk(&target, root.clone()).await;
             fault = reading.and_then(|it| it.fault(fault));
-            self.set_disk_fault(&volume, fault);
+            self.set_disk_fault(&target, fault);
         }
-        volume
+        target
     }
 
     /// Waits for the probe however long it takes, so that no second one is blocked beside it.
-    async fn read_disk(&self, volume: &str, root: PathBuf) -> Option<DiskReading> {
+    async fn read_disk(&self, target: &ProbeTarget, root: PathBuf) -> Option<DiskReading> {
         let machine = std::sync::Arc::clone(&self.deps.env.machine);
         let mut probe = pin!(self.scope.blocking(move || {
             let error = write_to(&root).err().and_then(|it| it.raw_os_error()).map(Errno::from_raw);
@@ -113,31 +130,38 @@ impl AgentHandle {
             match self.deps.env.clock.timeout(DISK_HANG_TIMEOUT, &mut probe).await {
                 Ok(read) => read?,
                 Err(_) => {
-                    self.set_disk_fault(volume, Some(DiskFault::Hung));
+                    self.set_disk_fault(target, Some(DiskFault::Hung));
                     probe.await?
                 }
             };
-        let (set, running) =
-            (self.shared.assignments.borrow().clone(), self.shared.running_tasks());
-        let users = set.tasks().filter(|task| task.volumes.iter().any(|it| it.name == volume));
-        let have_tasks_stopped = users.map(|it| running.contains(&it.id)).max() == Some(false);
+        let have_tasks_stopped = match target {
+            ProbeTarget::Volume(name) => self.have_tasks_stopped(name),
+            ProbeTarget::State => false,
+        };
         Some(DiskReading { write_error, free_bytes, have_tasks_stopped })
     }
 
-    fn set_disk_fault(&self, volume: &str, fault: Option<DiskFault>) {
-        let since = Timestamp::default();
+    fn have_tasks_stopped(&self, volume: &str) -> bool {
+        let (set, running) =
+            (self.shared.assignments.borrow().clone(), self.shared.running_tasks());
+        let users = set.tasks().filter(|task| task.volumes.iter().any(|it| it.name == volume));
+        users.map(|it| running.contains(&it.id)).max() == Some(false)
+    }
+
+    fn set_disk_fault(&self, target: &ProbeTarget, fault: Option<DiskFault>) {
         self.shared.volume_faults.send_if_modified(|report| {
-            if report.disks.get(volume).map(|it| it.fault) == fault {
-                return false;
-            }
-            tracing::warn!(volume, ?fault, "the state of a volume's disk has changed");
-            match fault {
-                Some(fault) => {
-                    report.disks.insert(volume.to_owned(), FailedDiskProbe { fault, since })
+            let before = match (target, fault) {
+                (ProbeTarget::Volume(name), Some(fault)) => {
+                    let probe = FailedDiskProbe { fault, since: Timestamp::default() };
+                    report.disks.insert(name.clone(), probe).map(|it| it.fault)
                 }
-                None => report.disks.remove(volume),
+                (ProbeTarget::Volume(name), None) => report.disks.remove(name).map(|it| it.fault),
+                (ProbeTarget::State, _) => std::mem::replace(&mut report.state_disk, fault),
             };
-            true
+            if before != fault {
+                tracing::warn!(disk = ?target, ?fault, "the state of a disk has changed");
+            }
+            before != fault
         });
     }
 }

@@ -42,7 +42,7 @@ impl AgentHandle {
         }
     }
 
-    pub(super) fn leases_with_standby<'s>(
+    fn leases_with_standby<'s>(
         &self,
         set: &'s AssignmentSet,
     ) -> impl Iterator<Item = &'s VolumeLease> {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use swarm_domain::Task;
 use swarm_domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
 use swarm_domain::volume::data_set::VolumeDataSetId;
-use swarm_domain::volume::fault::{RecordedStandby, VolumeFault};
+use swarm_domain::volume::fault::{NumberedStandbyVersion, VolumeFault};
 use swarm_env::{AsyncTaskScope, files};
 use swarm_runtime::{Error, Runtime};
 
@@ -36,13 +36,14 @@ pub(super) fn store(root: &Path, serial: u64) -> Result<(), VolumeError> {
 pub(super) fn unrecorded_version(
     root: &Path,
     data_set: Option<VolumeDataSetId>,
-    known: RecordedStandby,
-) -> Option<RecordedStandby> {
+    known: NumberedStandbyVersion,
+) -> Option<NumberedStandbyVersion> {
     let is_standby = |it: &NonCurrentCopyMarker| {
         it.kind == InactiveVolumeCopyKind::Standby && it.data_set == data_set
     };
     let as_of = marker::read(root).filter(is_standby)?.as_of;
-    Some(RecordedStandby { as_of, serial: read(root).ok()? }).filter(|it| it.is_later_than(known))
+    Some(NumberedStandbyVersion { as_of, serial: read(root).ok()? })
+        .filter(|it| it.is_later_than(known))
 }
 
 /// A snapshot from before the first update has no file.

@@ -15,7 +15,7 @@ use swarm_dispatcher::{
     ContainerResumption, StandbyVersion, TransferRequest, VolumeCopyPassKind, VolumeTransfer,
 };
 use swarm_domain::volume::claim::StandbyCopy;
-use swarm_domain::volume::fault::RecordedStandby;
+use swarm_domain::volume::fault::NumberedStandbyVersion;
 use swarm_domain::{Format, NodeId, Timestamp, VolumeClaim};
 use swarm_state::State;
 use swarm_state::volumes::copies::CurrentVolumeCopy;
@@ -91,10 +91,10 @@ pub(super) fn recorded_version(
     state: &State,
     copy: &CurrentVolumeCopy,
     to: NodeId,
-) -> Option<RecordedStandby> {
+) -> Option<NumberedStandbyVersion> {
     let standby = copy.standby().filter(|it| it.node == to)?;
     let as_of = copy.claims().iter().map(|it| it.since).fold(standby.copied, Timestamp::max);
-    let version = RecordedStandby { as_of, serial: standby.serial };
+    let version = NumberedStandbyVersion { as_of, serial: standby.serial };
     state.format().has(Format::VOLUME_FAULTS).then_some(version)
 }
 
@@ -103,7 +103,7 @@ pub(super) fn recorded_version(
 pub(super) async fn record_version(
     app: &App,
     request: &TransferRequest,
-    RecordedStandby { as_of, serial }: RecordedStandby,
+    NumberedStandbyVersion { as_of, serial }: NumberedStandbyVersion,
 ) -> Result<(), Error> {
     let TransferRequest { volume, from, to, .. } = request;
     app.change(&ChangeOrigin::daemon(), |read| {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
+use crate::{Node, Timestamp};
 
 /// How long one small synchronous write may take until its disk counts as hung. A busy disk needs seconds, and a failover
 /// loses writes.
@@ -40,7 +40,7 @@ impl fmt::Display for VolumeFault {
     }
 }
 
-/// Why the file system of a volume accepts no writes.
+/// Why a file system accepts no writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DiskFault {
@@ -61,12 +61,12 @@ pub struct FailedDiskProbe {
 
 /// A version of a standby copy, with the [serial](super::claim::StandbyCopy::serial) that its source has stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RecordedStandby {
+pub struct NumberedStandbyVersion {
     pub as_of: Timestamp,
     pub serial: u64,
 }
 
-impl RecordedStandby {
+impl NumberedStandbyVersion {
     /// Whether the managers have lost the record of this version, given the one that they know. A later serial alone belongs to
     /// an update that was not installed, and a later time alone to a copy that was made by hand.
     #[must_use]
@@ -75,13 +75,19 @@ impl RecordedStandby {
     }
 }
 
-/// The faults that a node has found in its volumes, by volume.
+/// The faults that a node has found in its volumes, and in the disks that their failover needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeFaultReport {
-    /// Only volumes with failover are probed.
+    /// Only volumes with failover and their standby copies are probed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub disks: BTreeMap<String, FailedDiskProbe>,
+    /// The fault of the disk with the daemon's state, without which a standby node could not start the volume's tasks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state_disk: Option<DiskFault>,
+    /// Why a manager's Raft log takes no entries, so that it could not help to commit a failover.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub raft_log: Option<DiskFault>,
     /// The [serial](super::claim::StandbyCopy::serial) that a volume has not reached. An entry counts only while that is
     /// the serial of the volume's standby copy, so a failover or a user's choice ends the fault without the node.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -91,7 +97,7 @@ pub struct VolumeFaultReport {
 impl VolumeFaultReport {
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.disks.is_empty() && self.behind.is_empty()
+        *self == Self::default()
     }
 
     /// Dates the failed probes that are not in the `known` report. A report that was delayed gets a later time, which never
@@ -112,5 +118,19 @@ impl VolumeFaultReport {
     pub fn broken_disk(&self) -> Option<(&str, DiskFault)> {
         let mut faults = self.disks.iter().map(|(volume, it)| (volume.as_str(), it.fault));
         faults.find(|(_, fault)| *fault != DiskFault::Full)
+    }
+}
+
+impl Node {
+    /// The faults that the node has last reported.
+    #[must_use]
+    pub fn volume_faults(&self) -> Option<&VolumeFaultReport> {
+        self.description.as_ref().map(|it| &it.volume_faults)
+    }
+
+    /// Whether the disk of one of the node's volumes hangs or fails.
+    #[must_use]
+    pub fn has_broken_disk(&self) -> bool {
+        self.volume_faults().is_some_and(|it| it.broken_disk().is_some())
     }
 }

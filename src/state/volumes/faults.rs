@@ -12,7 +12,7 @@ impl VolumeOwnershipLookup<'_> {
     /// would also hand the volume back and forth.
     #[must_use]
     pub fn fault(self, copy: &CurrentVolumeCopy) -> Option<VolumeFault> {
-        let report = &self.state.node(copy.node())?.description.as_ref()?.volume_faults;
+        let report = self.state.node(copy.node())?.volume_faults()?;
         if report.behind.get(copy.volume()) == Some(&copy.serial()) {
             return Some(VolumeFault::RolledBack);
         }
@@ -26,7 +26,7 @@ impl VolumeOwnershipLookup<'_> {
 
     /// The failed probe of a copy's disk, if the disk has completed no write since.
     pub(super) fn dead_disk(self, copy: &CurrentVolumeCopy) -> Option<FailedDiskProbe> {
-        let report = &self.state.node(copy.node())?.description.as_ref()?.volume_faults;
+        let report = self.state.node(copy.node())?.volume_faults()?;
         let probe = report.disks.get(copy.volume()).copied();
         probe.filter(|it| !VolumeFault::Disk(it.fault).has_all_writes())
     }

@@ -14,7 +14,7 @@ use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::volume::BackupState;
 use swarm_health::volumes::{VolumeCopyStatus, VolumeRow, backup_schedules};
-use swarm_health::{RaisedAlarm, name_of};
+use swarm_health::{RaisedAlarm, name_of, why_no_commits};
 use swarm_state::View;
 use swarm_state::volumes::failover::FailoverGroup;
 
@@ -29,6 +29,8 @@ pub(super) struct VolumeConverter<'a> {
     /// The backup schedules, by the name of the volume.
     schedules: BTreeMap<String, BackupPlan>,
     failover_groups: Vec<FailoverGroup<'a>>,
+    /// Why the managers could not decide on any failover.
+    commit_obstacle: Option<String>,
     now: Timestamp,
     time_zones: TimeZoneDatabase,
 }
@@ -39,6 +41,7 @@ impl<'a> VolumeConverter<'a> {
         check.keep_visible_alarms(caller);
         Self {
             view,
+            commit_obstacle: why_no_commits(&check.inputs()),
             alarms: check.raised,
             schedules: backup_schedules(view),
             failover_groups: FailoverGroup::all(view),
@@ -96,7 +99,8 @@ impl<'a> VolumeConverter<'a> {
         let mut groups = self.failover_groups.iter();
         let group =
             groups.find(|it| it.node == row.node && it.volumes().contains(row.name.as_str()))?;
-        let reason = group.readiness(self.now).err().map(|it| it.to_string());
+        let obstacle = || group.readiness(self.now).err().map(|it| it.to_string());
+        let reason = self.commit_obstacle.clone().or_else(obstacle);
         let max_age = group.policy()?.max_age.as_secs();
         Some(FailoverStatus {
             max_age,

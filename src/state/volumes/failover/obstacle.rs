@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use swarm_domain::volume::failover::seconds_rounded_up;
+use swarm_domain::volume::fault::{DiskFault, VolumeFault};
 
 /// The reason why a group of volumes does not fail over automatically. Its text includes the next step, if there is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +33,7 @@ pub enum FailoverObstacle {
         /// The name of the node.
         host: String,
     },
-    /// The volumes are on a manager without which the others elect no leader.
+    /// The volumes are on a manager without which the others commit nothing.
     NoQuorum {
         /// The name of the manager.
         host: String,
@@ -59,6 +60,12 @@ pub enum FailoverObstacle {
     StandbyLost(String),
     /// The node with the standby copies cannot take over, for the given reason.
     UnsuitableStandby(String),
+    /// The node with the standby copies could not start the services, because a disk accepts no writes.
+    StandbyDisk {
+        /// What is on the disk, with the name of the node.
+        what: String,
+        fault: DiskFault,
+    },
     /// The named node with the standby copies was withdrawn from the lease.
     Withdrawn(String),
     /// The named node does not have complete standby copies of all volumes.
@@ -106,7 +113,7 @@ impl fmt::Display for FailoverObstacle {
                 write!(f, "the managers have no quorum without {host}: ")?;
                 match move_command {
                     Some(command) => write!(f, "run `{command}`, or have three managers"),
-                    None => write!(f, "start the managers that are down, or have three managers"),
+                    None => write!(f, "start or repair the other managers, or have three"),
                 }
             }
             Self::DaemonExited { host, removal } => write!(
@@ -127,6 +134,7 @@ impl fmt::Display for FailoverObstacle {
                 write!(f, "{host}, which has the standby copy, is down or was removed")
             }
             Self::UnsuitableStandby(reason) => f.write_str(reason),
+            Self::StandbyDisk { what, fault } => write!(f, "{what} {}", VolumeFault::Disk(*fault)),
             Self::Withdrawn(host) => write!(
                 f,
                 "the standby copy on {host} was unavailable or too old, so the service was left to run without a lease"

@@ -1,8 +1,19 @@
 //! Whether the loss of a node that is up would lead to a failover.
 
-use swarm_domain::Timestamp;
+use swarm_domain::{Node, NodeId, Timestamp};
 
 use super::{FailoverGroup, FailoverObstacle, FailoverPlan, down_since};
+use crate::State;
+
+impl State {
+    /// Whether a node is a manager without which too few others respond and store entries.
+    #[must_use]
+    pub fn is_needed_to_commit(&self, node: &Node) -> bool {
+        let others = self.voters().filter(|it| it.id != node.id && it.counts_for_quorum());
+        let storing = others.filter(|it| it.volume_faults().is_none_or(|it| it.raft_log.is_none()));
+        node.is_voter() && 2 * storing.count() <= self.voters().count()
+    }
+}
 
 impl FailoverGroup<'_> {
     /// Plans the failover, and checks what only the loss of the node would bring about.
@@ -11,11 +22,13 @@ impl FailoverGroup<'_> {
     /// Returns the reason why the volumes would not fail over if their host were lost now.
     pub fn readiness(&self, now: Timestamp) -> Result<FailoverPlan, FailoverObstacle> {
         let plan = self.plan(now)?;
-        let source = self.state.node(self.node).filter(|it| down_since(it).is_none());
-        let Some(source) = source.filter(|_| self.handover_cause().is_none()) else {
+        if let Some(obstacle) = self.standby_disk_fault(plan.to) {
+            return Err(obstacle);
+        }
+        let Some(source) = self.state.node(self.node).filter(|it| down_since(it).is_none()) else {
             return Ok(plan);
         };
-        if self.state.managers_without(source).is_some_and(|it| !it.have_quorum()) {
+        if self.state.is_needed_to_commit(source) {
             let others = self.state.nodes.values().filter(|it| it.id == plan.to && !it.is_voter());
             let command = |to: &_| {
                 let (volume, to) =
@@ -25,6 +38,10 @@ impl FailoverGroup<'_> {
             let move_command = others.map(|it| command(it)).next();
             return Err(FailoverObstacle::NoQuorum { host: source.title(), move_command });
         }
+        if self.handover_cause().is_some() {
+            // The node stops its writers on request.
+            return Ok(plan);
+        }
         match self.task_fencing_delay(source, plan.to) {
             Ok(_) => Ok(plan),
             Err(spec) => Err(FailoverObstacle::NotFenced {
@@ -32,5 +49,19 @@ impl FailoverGroup<'_> {
                 host: source.title(),
             }),
         }
+    }
+
+    /// These faults do not prevent the attempt: a full disk may still have room for what a failover writes.
+    fn standby_disk_fault(&self, standby: NodeId) -> Option<FailoverObstacle> {
+        let node = self.state.node(standby)?;
+        let report = node.volume_faults()?;
+        let host = node.title();
+        let (what, fault) = match report.disks.iter().find(|(volume, _)| self.has(volume)) {
+            Some((volume, probe)) => {
+                (format!("the standby copy of {volume} on {host}"), probe.fault)
+            }
+            None => (format!("the daemon's state on the standby host {host}"), report.state_disk?),
+        };
+        Some(FailoverObstacle::StandbyDisk { what, fault })
     }
 }

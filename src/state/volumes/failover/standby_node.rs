@@ -20,6 +20,7 @@ impl<'a> FailoverGroup<'a> {
     ) -> Option<&'a Node> {
         let present = self.standby().and_then(|it| self.state.node(it.node)).map(Arc::as_ref);
         let stays = |node: &&Node| match down_since(node) {
+            _ if node.has_broken_disk() => false,
             Some(since) => now.since(since) <= policy.max_age,
             // The node's engine may be restarting.
             None if node.spec.availability == Availability::Active && !node.takes_tasks() => {
@@ -73,7 +74,7 @@ impl<'a> FailoverGroup<'a> {
         if !node.takes_tasks() {
             return Err(format!("{host} takes no tasks"));
         }
-        if node.description.as_ref().is_some_and(|it| it.volume_faults.broken_disk().is_some()) {
+        if node.has_broken_disk() {
             return Err(format!("a disk of {host} accepts no writes"));
         }
         let source = self.state.node(self.node).map(Arc::as_ref);

@@ -303,8 +303,28 @@ fn a_volume_is_not_ready_on_a_host_without_which_there_is_no_quorum() {
         ManagerStatus { raft_id: swarm_domain::RaftId(1), addr, membership, silent: false };
     fixture.edit_node(1, |node| node.manager = Some(manager));
     assert!(fixture.group().plan(at(101)).is_ok());
-    let obstacle = fixture.group().readiness(at(101)).unwrap_err();
-    assert!(matches!(obstacle, FailoverObstacle::NoQuorum { .. }), "{obstacle}");
+    for availability in [Availability::Active, Availability::Drain] {
+        fixture.edit_node(1, |node| node.spec.availability = availability);
+        let obstacle = fixture.group().readiness(at(101)).unwrap_err();
+        assert!(matches!(obstacle, FailoverObstacle::NoQuorum { .. }), "{obstacle}");
+    }
+}
+
+#[test]
+fn a_manager_whose_log_takes_no_entries_does_not_count_for_readiness() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    for number in 1..=3 {
+        let (addr, membership) = (([10, 0, 0, number], 2377).into(), Membership::Voter);
+        let raft_id = swarm_domain::RaftId(number.into());
+        let manager = ManagerStatus { raft_id, addr, membership, silent: false };
+        fixture.edit_node(number, |node| node.manager = Some(manager));
+    }
+    for (number, is_ready) in [(1, true), (3, false)] {
+        fixture.edit_node(number, |node| {
+            node.description.as_mut().unwrap().volume_faults.raft_log = Some(DiskFault::Full);
+        });
+        assert_eq!(fixture.group().readiness(at(101)).is_ok(), is_ready);
+    }
 }
 
 #[test]
