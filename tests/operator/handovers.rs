@@ -13,10 +13,10 @@ use swarm_state::{Change, Object, Precondition};
 
 use super::action::Action;
 use super::cluster::TestCluster;
-use super::commands::{Command, Random};
+use super::commands::{Command, Random, ServiceChange};
 use super::failover::sequence_with_failover;
-use super::hosts::{HOSTS, Host, Phase, host_id, host_name};
-use super::stack::ServiceOption;
+use super::hosts::{HOSTS, Host, HostDefect, Phase, host_id, host_name};
+use super::stack::{Access, ServiceOption};
 use super::unfit_hosts::{VOLUME, play, writer};
 use super::{Operator, check_sequences, chosen_seeds};
 
@@ -303,6 +303,44 @@ fn a_standby_copy_that_is_newer_than_the_managers_know_takes_over_only_from_an_o
             assert_eq!(operator.has_alarm(AlarmName::FailedOver), includes_source);
         });
     }
+}
+
+#[test]
+fn the_copy_on_a_former_standby_host_does_not_outdate_a_volume_that_was_added_since() {
+    for keeps_failover in [true, false] {
+        play(ServiceOption::Failover, async |mut operator| {
+            let (from, former) = operator.await_standby().await;
+            let other = (0..HOSTS).find(|it| ![from, former].contains(it)).unwrap();
+            operator.must(Command::Drain(former)).await;
+            assert_eq!(operator.await_standby().await, (from, other));
+            operator.must(Command::Drain(other)).await;
+            if !keeps_failover {
+                operator.must(Command::Update("db", ServiceChange::NoFailover)).await;
+                operator.must(Command::Redeploy).await;
+            }
+            operator.must(Command::Update("db", ServiceChange::Mount(("bb", Access::Write)))).await;
+            let running = operator.running();
+            operator.must(Command::Activate(former)).await;
+            assert_eq!(operator.await_standby().await, (from, former));
+            assert_eq!(operator.running(), running);
+            let view = operator.cluster.view();
+            let group = &FailoverGroup::all(&view)[0];
+            assert!(group.volumes().len() == 2 && group.readiness(view.clock).is_ok());
+        });
+    }
+}
+
+#[test]
+fn a_source_that_is_put_back_is_noticed_although_its_standby_host_has_just_changed() {
+    play(ServiceOption::Failover, async |mut operator| {
+        let (from, former) = operator.await_standby().await;
+        let other = (0..HOSTS).find(|it| ![from, former].contains(it)).unwrap();
+        operator.cluster.world().hosts[other].defect = Some(HostDefect::DiskFull);
+        operator.must(Command::Drain(former)).await;
+        operator.cluster.roll_back(from);
+        operator.must(Command::Wait).await;
+        assert!(operator.running().is_empty() && operator.has_alarm(AlarmName::DataBlocked));
+    });
 }
 
 #[test]

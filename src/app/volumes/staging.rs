@@ -103,25 +103,30 @@ pub(super) fn recorded_version(
 pub(super) async fn record_version(
     app: &App,
     request: &TransferRequest,
-    NumberedStandbyVersion { as_of, serial }: NumberedStandbyVersion,
+    version: NumberedStandbyVersion,
 ) -> Result<(), Error> {
     let TransferRequest { volume, from, to, .. } = request;
+    let NumberedStandbyVersion { as_of, serial } = version;
     app.change(&ChangeOrigin::daemon(), |read| {
         let view = &read.view;
         let copy = view.data().claimed_copy(*from, volume);
         let copy = copy.filter(|it| recorded_version(view, it, *to) == request.recorded);
         let copy = copy.ok_or_else(changed_meanwhile)?;
-        // The volumes of a failover group are updated together.
+        // The volumes of a failover group are updated together, except for those that have joined it since.
         let group = FailoverGroup::of(view, *from, volume)
             .filter(|_| copy.standby().is_some_and(|it| it.is_for_failover));
         let copies =
             group.as_ref().map_or_else(|| std::slice::from_ref(&copy), FailoverGroup::copies);
+        let copies = copies.iter().filter(|copy| {
+            recorded_version(view, copy, *to).is_some_and(|known| version.is_later_than(known))
+                && (copy.volume() == volume || view.data().reported(*to, copy.volume()).is_some())
+        });
         let recorded = |claim: &Arc<VolumeClaim>| {
             let standby = claim.standby.clone().filter(|it| it.node == *to)?;
             let standby = Some(StandbyCopy { copied: as_of, serial, after_stop: None, ..standby });
             Some(VolumeClaim { standby, ..VolumeClaim::clone(claim) })
         };
-        Ok(put_claims(view, copies.iter().flat_map(CurrentVolumeCopy::claims).filter_map(recorded)))
+        Ok(put_claims(view, copies.flat_map(CurrentVolumeCopy::claims).filter_map(recorded)))
     })
     .await
 }

@@ -175,8 +175,8 @@ pub struct StandbyCopy {
     pub after_stop: Option<Timestamp>,
     /// Whether the copy could not take over, so that the volume's writers run without a lease.
     pub is_withdrawn: bool,
-    /// The number that the source has stored beside the volume when it sent this copy; 0 if it stored none. It grows with each
-    /// update, so a source with a lower one has lost writes that this copy has.
+    /// The number that the source has stored beside the volume when it last sent a standby copy; 0 if it stored none. It grows
+    /// with each update, so a source with a lower one has lost writes that such a copy has.
     pub serial: u64,
 }
 

@@ -414,13 +414,16 @@ impl<'a> FailoverGroup<'a> {
     }
 }
 
-/// Returns a claim's standby copy once it is kept on the given node. An earlier copy counts only if it is on that node.
+/// Returns a claim's standby copy once it is kept on the given node. An earlier copy counts only if it is on that node. The
+/// serial stays in any case: it must keep growing, or a former standby node that returns would seem to be ahead of the source.
 #[must_use]
 pub fn standby_on(claim: &VolumeClaim, node: &Node, policy: FailoverPolicy) -> StandbyCopy {
     let known = claim.standby.clone().filter(|it| it.is_for_failover && it.node == node.id);
     let every = policy.every.as_secs();
     let rate = policy.rate;
-    StandbyCopy { every, rate, is_for_failover: true, ..known.unwrap_or_default() }.on_node(node)
+    let serial = claim.standby.as_ref().map_or(0, |it| it.serial);
+    StandbyCopy { every, rate, serial, is_for_failover: true, ..known.unwrap_or_default() }
+        .on_node(node)
 }
 
 fn down_since(node: &Node) -> Option<Timestamp> {
