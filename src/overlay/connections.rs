@@ -34,14 +34,19 @@ impl OverlayHandle {
     }
 
     /// Deletes the conntrack entries that have become stale through service changes since the last scan. Returns whether
-    /// there were such changes. If the deletion fails, the entries expire later on their own.
+    /// there were such changes.
     pub(super) async fn scan_connections(&self) -> bool {
         let Some(scan) = self.pending_scan().take() else { return false };
-        let ended = self.inner.scope.blocking(move || conntrack::delete_stale(&scan)).await;
+        let ended = self.inner.scope.blocking(move || (conntrack::delete_stale(&scan), scan)).await;
         match ended {
-            Some(Ok(0)) | None => {}
-            Some(Ok(count)) => tracing::debug!(count, "deleted conntrack entries of removed tasks"),
-            Some(Err(error)) => tracing::debug!(%error, "cannot delete stale conntrack entries"),
+            Some((Ok(0), _)) | None => {}
+            Some((Ok(count), _)) => {
+                tracing::debug!(count, "deleted conntrack entries of removed tasks")
+            }
+            Some((Err(error), scan)) => {
+                tracing::debug!(%error, "cannot delete stale conntrack entries");
+                self.pending_scan().retry(scan);
+            }
         }
         true
     }

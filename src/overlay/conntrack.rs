@@ -27,6 +27,8 @@ pub(super) struct LocalAddresses {
 /// The minimum interval between scans for stale connections. The kernel walks its whole table for each scan, which takes
 /// up to ten milliseconds even without any connections.
 pub(super) const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(250);
+/// How often a failed scan is repeated: for the two minutes after which an unanswered connection's entry expires.
+const MAX_RETRIES: u32 = 480;
 
 /// What one scan of the conntrack table looks for.
 #[derive(Debug, Default)]
@@ -35,6 +37,7 @@ pub(super) struct ConntrackScan {
     /// The tasks that the previous scan found draining. Those that work have had time to answer their last connections.
     drained: BTreeSet<Ipv4Addr>,
     local: LocalAddresses,
+    failures: u32,
 }
 
 /// The service changes for which the conntrack table has not been scanned yet.
@@ -43,13 +46,15 @@ pub(super) struct PendingConntrackScan {
     next: ConntrackScan,
     /// Whether a conntrack scan is running, or `MIN_SCAN_INTERVAL` has not yet elapsed since the last one.
     is_busy: bool,
+    /// The addresses that have begun to serve since the last scan was taken, which its retry must spare.
+    serving_again: BTreeSet<Ipv4Addr>,
 }
 
 impl PendingConntrackScan {
     /// Queues a service change for a conntrack scan. Returns whether the caller must start the scan now; otherwise, a
     /// scan follows when the minimum interval has elapsed.
     pub(super) fn add(&mut self, change: EndpointChanges, local: LocalAddresses) -> bool {
-        if !concerns_connections(&change) && !self.next.is_needed() {
+        if !concerns_connections(&change) && !self.next.is_needed() && !self.is_busy {
             return false;
         }
         let EndpointChanges { gone, draining, newly_served_ports, serving_again } = change;
@@ -60,6 +65,7 @@ impl PendingConntrackScan {
         known.gone.extend(gone);
         known.draining.extend(draining);
         known.newly_served_ports.extend(newly_served_ports);
+        self.serving_again.extend(serving_again);
         self.next.local = local;
         !std::mem::replace(&mut self.is_busy, true)
     }
@@ -68,12 +74,30 @@ impl PendingConntrackScan {
     /// then scanned immediately.
     pub(super) fn take(&mut self) -> Option<ConntrackScan> {
         let scan = std::mem::take(&mut self.next);
+        self.serving_again.clear();
         if !scan.changes.draining.is_empty() {
             self.next.drained.clone_from(&scan.changes.draining);
             self.next.local.clone_from(&scan.local);
         }
         self.is_busy = scan.is_needed();
         self.is_busy.then_some(scan)
+    }
+
+    /// Queues the changes of a scan again that has failed, as for lack of file descriptors.
+    pub(super) fn retry(&mut self, failed: ConntrackScan) {
+        let ConntrackScan { changes, drained, local, failures } = failed;
+        if failures == MAX_RETRIES {
+            return;
+        }
+        let (next, serving) = (&mut self.next, &self.serving_again);
+        if !next.is_needed() {
+            next.local = local;
+        }
+        next.changes.gone.extend(changes.gone.difference(serving));
+        next.changes.draining.extend(changes.draining.difference(serving));
+        next.changes.newly_served_ports.extend(changes.newly_served_ports);
+        next.drained.extend(drained.difference(serving));
+        next.failures = failures + 1;
     }
 }
 
@@ -112,7 +136,7 @@ pub(super) fn delete_stale(scan: &ConntrackScan) -> io::Result<usize> {
 
 /// Whether a conntrack entry points to a destination that is no longer valid after a change of service endpoints.
 fn is_stale(flow: &ConntrackEntry, scan: &ConntrackScan) -> bool {
-    let ConntrackScan { changes: delta, drained, local } = scan;
+    let ConntrackScan { changes: delta, drained, local, .. } = scan;
     let ConntrackEntry { protocol, original_dst: (original_dst, port), reply_src, .. } = flow;
     let Some(protocol) = protocol else { return false };
     // A TCP connection stays with a task that is merely draining; UDP flows can move to any task.
@@ -153,6 +177,21 @@ mod tests {
 
     fn add(backlog: &mut PendingConntrackScan, gone: &[u8], back: &[u8]) -> bool {
         backlog.add(change(gone, back), LocalAddresses::default())
+    }
+
+    #[test]
+    fn a_failed_scan_is_repeated_for_a_while_without_the_addresses_that_serve_again() {
+        let mut backlog = PendingConntrackScan::default();
+        add(&mut backlog, &[1, 2], &[]);
+        let mut scan = backlog.take().unwrap();
+        add(&mut backlog, &[], &[2]);
+        for _ in 0..MAX_RETRIES {
+            backlog.retry(scan);
+            scan = backlog.take().unwrap();
+            assert_eq!(scan.changes, change(&[1], &[]));
+        }
+        backlog.retry(scan);
+        assert!(backlog.take().is_none());
     }
 
     #[test]

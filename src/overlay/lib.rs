@@ -175,6 +175,8 @@ struct OverlayState {
 #[derive(Debug)]
 struct AppliedNetworkState {
     desired: DesiredNetworkState,
+    /// While the rules cannot be loaded, the state that they still implement, and to whose tasks connections may lead.
+    before_failed_rules: Option<DesiredNetworkState>,
     loaded: LoadedRuleset,
     /// Whether the desired network state was applied to the kernel completely.
     is_fully_applied: bool,
@@ -215,6 +217,7 @@ pub async fn start(
         engine_rules: EngineRules::new(&settings.run_dir),
         links: BTreeMap::new(),
         drift: None,
+        before_failed_rules: None,
     };
     let handle = OverlayHandle {
         inner: Arc::new(OverlayState {

@@ -104,7 +104,8 @@ impl OverlayHandle {
         // The rules come first, so that no tunnel is ever up without them.
         let rules = self.load_ruleset(next, depth, &mut state.loaded).await;
         report.rules_loaded = *rules.as_ref().unwrap_or(&false);
-        if !next.segments.is_empty() {
+        if !next.segments.is_empty() && rules.is_err() {
+            state.before_failed_rules.get_or_insert_with(|| state.desired.clone());
             // Without the rules, tasks could reach the host and other networks, so neither tunnels
             // nor exceptions in other firewalls are set up.
             rules.clone()?;
@@ -113,7 +114,8 @@ impl OverlayHandle {
             Some(ops) => self.perform(ops, &mut report).await,
             None => self.reconcile_with_kernel(next, state, &mut report).await,
         };
-        self.delete_stale_connections(next, &state.desired).await;
+        let before = state.before_failed_rules.take();
+        self.delete_stale_connections(next, before.as_ref().unwrap_or(&state.desired)).await;
         rules?;
         done.map(|()| report)
     }
