@@ -220,7 +220,8 @@ class FalseReadiness(Judged):
         self.accepts(history)
 
     def test_the_standby_host_or_the_quorum_would_be_missing(self) -> None:
-        for managers, kind, host in (1, "host-killed", 3), (1, "disk-full", 3), (1, "engine-stopped", 3), (3, "daemon-stopped", 1):
+        of_standby = [(1, kind, 3) for kind in ("host-killed", "disk-full", "engine-stopped", "daemon-full")]
+        for managers, kind, host in *of_standby, (3, "daemon-stopped", 1), (3, "disk-full", 1):
             history = made_up(HEALTHY, fault(kind, host))
             history.managers, history.readiness = managers, [Readiness(it, 2, True) for it in (5, 12, 95)]
             self.accepts(history)

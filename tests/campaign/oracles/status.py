@@ -62,8 +62,14 @@ def _cannot_fail_over(history: History, host: int, time: float) -> bool:
     since = time - max(map(truth.detection_seconds, truth.hosts)) - Seconds.ALLOWANCE
     # A host may work again before the lab has seen its start.
     faults = [it._replace(end=it.lifted) for it in history.injections]
-    lost = with_faults(history, [*faults, Injection("host-killed", host, 0, since, since, time, time)])
-    return not any(Truth(lost, at).can_start(it) for at in (*moments(since, time), time) for it in successors(history, host, time))
+    faults.append(Injection("host-killed", host, 0, since, since, time, time))
+
+    def can_take_over(successor: int) -> bool:
+        # A manager that can open no more files goes on voting and leading over the connections that it has.
+        lost = with_faults(history, (it for it in faults if it.kind != "daemon-full" or it.host == successor))
+        return any(Truth(lost, at).can_start(successor) for at in (*moments(since, time), time))
+
+    return not any(map(can_take_over, successors(history, host, time)))
 
 
 def _hidden_failure(history: History, status: Status) -> str:
