@@ -110,7 +110,14 @@ fn problem(
     let mut marked =
         placement.copies.iter().filter_map(|it| Some((it, data.contradicting_marker(it)?)));
     match (&placement.obstacle, marked.next()) {
-        (Some(VolumePlacementError::Maintenance(_) | VolumePlacementError::Stopping(_)), _) => None,
+        (
+            Some(
+                VolumePlacementError::Maintenance(_)
+                | VolumePlacementError::Stopping(_)
+                | VolumePlacementError::UnrecordedStandby(_),
+            ),
+            _,
+        ) => None,
         (Some(VolumePlacementError::Uncertain(uncertainty)), _) => {
             Some((AlarmName::DataBlocked, lineage::advice(data, uncertainty)))
         }

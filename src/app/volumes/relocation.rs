@@ -130,7 +130,12 @@ fn explain(
 ) -> Option<String> {
     let (service, host) = (&member.service.name, data.state.node_reference(node));
     let other = match &placement.obstacle {
-        None | Some(VolumePlacementError::Maintenance(_) | VolumePlacementError::Stopping(_)) => {
+        None
+        | Some(
+            VolumePlacementError::Maintenance(_)
+            | VolumePlacementError::Stopping(_)
+            | VolumePlacementError::UnrecordedStandby(_),
+        ) => {
             let follows = |it: &NodeBoundVolume| {
                 volumes.contains(it.name.as_str()) && it.tie != VolumeAffinity::Prefers
             };

@@ -1,6 +1,7 @@
 //! What follows from the faults that nodes report for the current copies of their volumes.
 
 use swarm_domain::Timestamp;
+use swarm_domain::volume::copy::InactiveVolumeCopyKind;
 use swarm_domain::volume::fault::{FailedDiskProbe, VolumeFault};
 
 use super::copies::{CurrentVolumeCopy, VolumeOwnershipLookup};
@@ -22,6 +23,23 @@ impl VolumeOwnershipLookup<'_> {
         let standby = standby.and_then(|it| self.state.node(it.node));
         let has_space = standby.is_some_and(|it| it.takes_tasks_without_shortage());
         (has_space || !fault.has_all_writes()).then_some(fault)
+    }
+
+    /// Whether the standby node reports a later version than the managers have recorded, as after the only one was put back to a
+    /// snapshot. The copy may have been put back too: the next update, which is overdue, finds that out or records its error.
+    pub(super) fn has_unrecorded_standby(self, copy: &CurrentVolumeCopy) -> bool {
+        let Some(standby) = copy.standby().filter(|it| it.is_for_failover) else { return false };
+        let recorded = copy.claims().iter().map(|it| it.since).fold(standby.copied, Timestamp::max);
+        let marker = self.reported(standby.node, copy.volume()).and_then(|it| it.marker);
+        let is_later = marker.is_some_and(|it| {
+            it.kind == InactiveVolumeCopyKind::Standby
+                && it.data_set == copy.data_set()
+                && it.as_of > recorded
+        });
+        is_later
+            && standby.copied > Timestamp::default()
+            && standby.error.is_empty()
+            && self.state.node(standby.node).is_some_and(|it| it.takes_tasks())
     }
 
     /// The failed probe of a copy's disk, if the disk has completed no write since.

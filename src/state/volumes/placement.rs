@@ -57,6 +57,8 @@ pub enum VolumePlacementError {
     Missing(CurrentVolumeCopy),
     /// The node has the volume, but reports a fault of it.
     Fault(CurrentVolumeCopy, VolumeFault),
+    /// The standby copy of the named volume may be newer than the volume, which the managers are about to check.
+    UnrecordedStandby(String),
     /// The cluster was restored, and a newer copy of a volume exists or may exist.
     Uncertain(ClaimUncertainty),
     /// Two volumes of the task are on different nodes.
@@ -97,6 +99,9 @@ fn obstacle_of(
     }
     if data.is_missing(copy) {
         return Some(VolumePlacementError::Missing(copy.clone()));
+    }
+    if data.has_unrecorded_standby(copy) {
+        return Some(VolumePlacementError::UnrecordedStandby(copy.volume().to_owned()));
     }
     let others = copy
         .claims()

@@ -39,6 +39,9 @@ impl VolumePlacementError {
             Self::OtherCopy(volume, copy) => {
                 format!("{} copy of volume {volume} on {}", copy.kind.as_str(), host(copy.node))
             }
+            Self::UnrecordedStandby(volume) => {
+                format!("{volume} is being compared with its standby copy")
+            }
             Self::Stopping(service) => format!("{service} still uses its volume"),
         }
     }

@@ -328,6 +328,22 @@ fn a_manager_whose_log_takes_no_entries_does_not_count_for_readiness() {
 }
 
 #[test]
+fn a_standby_copy_that_is_later_than_its_record_counts_only_until_an_update_has_been_tried() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    let is_unrecorded = |it: &Fixture| it.0.data().has_unrecorded_standby(&it.group().copies()[0]);
+    assert!(!is_unrecorded(&fixture));
+    VOLUMES.into_iter().for_each(|it| fixture.set_standby(it, at(70)));
+    assert!(is_unrecorded(&fixture));
+    assert!(matches!(fixture.step(101), FailoverStep::UpdateStandby(_)));
+    for volume in VOLUMES {
+        let mut claim = fixture.claim(volume);
+        claim.standby.as_mut().unwrap().error = "failed".to_owned();
+        fixture.put_claim(claim);
+    }
+    assert!(!is_unrecorded(&fixture));
+}
+
+#[test]
 fn a_new_volume_is_first_copied_once_its_writer_has_served_for_a_while() {
     let mut fixture = Fixture::new(&failover_labels());
     let data_set = Some(VolumeDataSetId { origin: VolumeDataOrigin::Empty, id: 1 });
