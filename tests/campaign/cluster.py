@@ -124,8 +124,9 @@ class Cluster:
         return Readiness(time.time(), _number(current["Hostname"]), is_ready) if current else None
 
     def kept_volumes(self) -> set[str]:
-        """Returns the volumes in which the hosts keep superseded data, as HOST/NAME."""
-        return {f"host-{host}/{it.name}" for host in self.hosts for it in self.lab.data_root(host).glob("volumes/*-before-*")}
+        """Returns the volumes in which the hosts keep superseded data of the present database, as HOST/NAME."""
+        pattern = f"volumes/{self.volume}-before-*"
+        return {f"host-{host}/{it.name}" for host in self.hosts for it in self.lab.data_root(host).glob(pattern)}
 
     def problem(self) -> str:
         """Returns what has not worked in the last seconds, or an empty string."""
