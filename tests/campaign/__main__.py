@@ -38,7 +38,7 @@ def make_parser() -> argparse.ArgumentParser:
     add("--seed", type=int, default=1, help="the seed of the first random case (default: 1)")
     add("--only", default="", metavar="REGEX", help="only the cases whose names contain a match")
     add("--list", action="store_true", help="print the names of the cases instead of playing them")
-    add("--labs", type=positive, default=3, help="the number of labs side by side (default: 3)")
+    add("--labs", type=positive, default=3, help="the number of labs side by side; one fewer for chaos (default: 3)")
     add("--minutes", type=positive, default=math.inf, help="start no case that would end later")
     add("--out", type=Path, default=Path("/var/tmp/swarm-campaign-results"), help="the directory for results (default: %(default)s)")
     add("--resume", action="store_true", help="leave out the cases that have passed or failed there")
@@ -72,11 +72,14 @@ def play(selected: list[cases.Case], rules: list[int], options: argparse.Namespa
     waiting = [it for it in selected if not (options.resume and read_result(options.out, it) in (PASSED, FAILED))]
     for case in waiting:
         shutil.rmtree(options.out / str(case), ignore_errors=True)
-    pool = Pool(waiting, rules, options.out, time.time() + 60 * options.minutes)
+    deadline = time.time() + 60 * options.minutes
     name, state = os.environ.get("LAB_NAME", "swc"), os.environ.get("LAB_STATE", "/var/tmp/swarm-campaign")
     labs = [Lab(f"{name}{it}", Path(f"{state}{it}").resolve(), Path(os.environ["SWARM_BIN"]).resolve()) for it in range(options.labs)]
-    with ThreadPoolExecutor(len(labs)) as threads:
-        list(threads.map(pool.work, labs))
+    # Chaos has more hosts and clients. On a saturated machine, too few of its calls get a response to prove anything.
+    for is_chaos, used in (True, labs[1:] or labs), (False, labs):
+        pool = Pool([it for it in waiting if cases.LAYOUTS[it.layout].is_for_chaos == is_chaos], rules, options.out, deadline)
+        with ThreadPoolExecutor(len(used)) as threads:
+            list(threads.map(pool.work, used))
     results = {it: read_result(options.out, it) for it in selected}
     for case, result in results.items():
         if result in (FAILED, NOT_PLAYED):
