@@ -166,7 +166,17 @@ impl DockerRuntime {
             }
             users.extend(container.id);
         }
-        Ok(users.into_iter().collect())
+        // A container that has exited while the engine's disk was full stays in its list as running.
+        let mut running = Vec::new();
+        for id in users {
+            match self.inspect_raw(&id).await {
+                Ok(found) if found.state.as_ref().and_then(|it| it.running) == Some(false) => {}
+                Err(Error::Missing) => {}
+                Ok(_) => running.push(id),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(running)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Faults that take the only manager together with the volume's host.
+//! Faults of the volume's host and of its disk, some of which take the only manager too.
 
 use std::time::Duration;
 
@@ -62,4 +62,20 @@ fn a_snapshot_of_the_only_manager_does_not_overwrite_the_newer_standby_copy() {
         lab.try_swarm(1, &["status"]).out.contains("failed over from host-1")
     });
     assert!(await_failover(&lab) >= copied);
+}
+
+#[test]
+fn a_host_whose_disk_was_full_takes_the_standby_copy_afterwards() {
+    let lab = Lab::cluster_with(3, 1, &[("LAB_DATA_DISK", "1G")]);
+    start_database(&lab, 2);
+    swarm(&lab, "node update --availability pause host-1");
+    lab.act(&["disk", "2", "full", "data"]);
+    lab.until("the service runs on the standby copy", || lab.writers(3, "db") == 1);
+    let taken_over = lab.until_some("it writes there", || last_write(&lab, 3, "time"));
+    lab.act(&["disk", "2", "normal", "data"]);
+    // The old copy could not be marked as superseded, which is tried again after a minute.
+    std::thread::sleep(Duration::from_secs(45));
+    lab.until("the former source has a new copy", || {
+        last_write(&lab, 2, "time").is_some_and(|it| it > taken_over + 1)
+    });
 }
