@@ -86,13 +86,14 @@ fn the_last_working_replica_outlasts_a_scale_down_and_a_drain() {
     lab.until("two hosts are down", || lab.ready() == 1);
 
     swarm(&lab, "service scale --detach scaled=1");
-    let drain = lab.try_swarm(1, &["node", "drain", "--timeout", "8s", "host-1"]);
+    let drain = lab.try_swarm(1, &["node", "drain", "--timeout", "20s", "host-1"]);
     println!("{}\n{}", drain.out, drain.err);
     assert!(
         !drain.ok && services.iter().all(|(name, _)| drain.err.contains(name)),
         "{}",
         drain.err
     );
+    assert!(drain.err.contains("cannot be stopped, because"), "{}", drain.err);
     assert_eq!(on_host(1), last);
 
     lab.act(&["heal"]);
