@@ -68,9 +68,9 @@ pub(crate) enum NodeCommand {
   swarm node update --availability active worker1     schedule tasks on it again
 
 Waits until no task runs on the node. With `--update-order start-first`, a task stops only after its
-replacement runs. So does the last working replica while the others are down with their hosts, unless
-it runs at most once or writes to a volume. If no replacement can start, the task stays and the
-command reports why.")]
+replacement runs. So does the last working replica while the others are down with their hosts,
+unless it runs at most once or writes to a volume. If no replacement can start, the task stays and
+the command reports why.")]
     Drain {
         /// Node names or IDs; `self` is the current node
         #[arg(required = true, value_name = "NODE")]

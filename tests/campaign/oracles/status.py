@@ -27,9 +27,9 @@ def check(history: History) -> Iterator[Finding]:
         yield Finding(f"from {history.at(first.seen)} to {history.at(last.seen)}, {text}; status says: {first.verdict}")
     yield from _silent_rollbacks(history)
     yield from _false_readiness(history)
-    if history.injections and all(it.kind in ("datadisk-full", "datadisk-hung") for it in history.injections):
-        if down := [it.seen for it in history.statuses if "node-down" in it.alarms]:
-            yield Finding(f"from {history.at(down[0])} to {history.at(down[-1])}, a node is down, although its daemon works")
+    down = [it.seen for it in history.statuses if "node-down" in it.alarms]
+    if down and history.injections and all(it.kind in ("datadisk-full", "datadisk-hung") for it in history.injections):
+        yield Finding(f"from {history.at(down[0])} to {history.at(down[-1])}, a node is down, although its daemon works")
 
 
 def _silent_rollbacks(history: History) -> Iterator[Finding]:
