@@ -41,7 +41,18 @@ export class NextStep {
 const PLAN_DELAY_MS = 250;
 const ANNOUNCEMENT_MS = 6000;
 const openedAction = new Store(/** @type {Action<any> | null} */ (null));
-const announcement = new Store({ text: "" });
+const announcement = new Store("");
+let announcementTimer = 0;
+
+/**
+ * Shows a message for `ANNOUNCEMENT_MS`, in place of the one before it.
+ * @param {string} text
+ */
+function announce(text) {
+  clearTimeout(announcementTimer);
+  announcement.set(text);
+  announcementTimer = setTimeout(() => announcement.set(""), ANNOUNCEMENT_MS);
+}
 
 /**
  * Opens the dialog of an action. It stays open when live updates remove the button that has opened it.
@@ -64,7 +75,7 @@ export function ActionButton({ action, kind, label, disabledReason, children }) 
   const reason = disabledReason || (isStale ? "Changes need a connection to a manager, and a quorum." : undefined);
   return html`
     <button type="button" class=${kind} aria-haspopup="dialog" aria-label=${label} aria-disabled=${reason && "true"} title=${reason}
-      onClick=${() => (reason ? announcement.set({ text: reason }) : openAction(action()))}>
+      onClick=${() => (reason ? announce(reason) : openAction(action()))}>
       ${children}
     </button>`;
 }
@@ -125,13 +136,13 @@ function ActionDialog({ action }) {
         return;
       }
       if (typeof result === "string" || !dialog.current?.open) {
-        announcement.set({ text: typeof result === "string" ? result : `${action.title}: done.` });
+        announce(typeof result === "string" ? result : `${action.title}: done.`);
         dialog.current?.close();
       }
       setOutput(result);
       setPhase("done");
     } catch (error) {
-      if (!dialog.current?.open) announcement.set({ text: `${action.title} has failed: ${messageOf(error)}` });
+      if (!dialog.current?.open) announce(`${action.title} has failed: ${messageOf(error)}`);
       setFailure({ message: messageOf(error), attempt: failure.attempt + 1 });
       setPhase("editing");
     }
@@ -170,11 +181,7 @@ function ActionDialog({ action }) {
 /** Renders the open dialog, and the outcome of the last action. */
 export function ActionHost() {
   const action = useStore(openedAction), announced = useStore(announcement);
-  useEffect(() => {
-    const timer = announced.text ? setTimeout(() => announcement.set({ text: "" }), ANNOUNCEMENT_MS) : 0;
-    return () => clearTimeout(timer);
-  }, [announced]);
   return html`
     ${action && html`<${ActionDialog} key=${action} action=${action} />`}
-    <div class="announcement" role="status">${announced.text && html`<${Message} text=${announced.text} />`}</div>`;
+    <div class="announcement" role="status">${announced && html`<${Message} text=${announced} />`}</div>`;
 }
