@@ -102,13 +102,15 @@ export async function startDashboard(...globalFlags) {
 
 /**
  * Opens the dashboard, and returns its Playwright page: as root through `swarm dashboard`, or with `token` at the manager's login.
- * The other options are those of Playwright's contexts. A script error or a policy violation fails the test.
+ * The other options are those of Playwright's contexts. A script error or a policy violation fails the test. A failed test
+ * reports the text of its pages.
  */
 export async function openDashboard(t, address = "#/", { token, ...options } = {}) {
   const problems = [];
   const context = await newContext(problems, options);
   const dashboard = token ? null : await startDashboard();
   t.after(async () => {
+    for (const tab of t.error ? context.pages() : []) t.diagnostic(`${tab.url()} shows:\n${await tab.locator("body").innerText().catch(String)}`);
     await context.unrouteAll({ behavior: "ignoreErrors" });
     await context.close();
     dashboard?.child.kill();

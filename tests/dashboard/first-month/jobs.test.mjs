@@ -279,8 +279,8 @@ async function inviteDeployer({ page, dialog, begin, fill, confirm }, stack, { r
 async function doJobs(t, steps, team) {
   for (const [name, job] of Object.entries(JOBS)) {
     steps.clicks.length = 0;
-    await job(steps, team).catch(async (cause) => {
-      throw new Error(`${team.role}: ${name}\n${await steps.page.locator("body").innerText()}`, { cause });
+    await job(steps, team).catch((cause) => {
+      throw new Error(`${team.role}: ${name}`, { cause });
     }).finally(() => screenshot(steps.page, `${team.role} ${name}`));
     t.diagnostic(`${team.role}: ${name}: ${steps.clicks.join(", ")} clicks`);
     assert.ok(steps.clicks.length > 0 && steps.clicks.every((count) => count >= 1 && count <= MAX_CLICKS), name);
