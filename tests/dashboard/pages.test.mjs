@@ -1,9 +1,12 @@
 // What holds for every page: accessibility, a phone's width, the keyboard, and eight tabs at once.
 
 import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { everyAddress } from "./addresses.mjs";
 import { accessibilityProblems, browserTest, createAccount, openDashboard, overflowsHorizontally, screenshot, swarm, visit } from "./support.mjs";
+
+const LATE_MS = 400;
 
 browserTest("every page is accessible in both themes and fits a phone", async (t) => {
   const page = await openDashboard(t);
@@ -54,4 +57,34 @@ browserTest("an account for one stack learns nothing of another", async (t) => {
     await visit(page, address);
     assert.doesNotMatch(await page.locator("body").innerText(), /broken/, address);
   }
+});
+
+browserTest("the tabs of a page stay where they appear, whichever response is the last", async (t) => {
+  const page = await openDashboard(t), tabs = page.getByRole("navigation", { name: "Views" });
+  const requested = new Set(), moved = [];
+  let late;
+  await page.route(/\/x\/v1\//, async (route) => {
+    const { pathname } = new URL(route.request().url());
+    requested.add(pathname);
+    if (pathname === late) await sleep(LATE_MS);
+    await route.continue().catch(() => {});
+  });
+  const open = async (address) => {
+    await visit(page, "#/configs");
+    requested.clear();
+    await page.evaluate((hash) => { location.hash = hash; }, address);
+    await tabs.waitFor();
+    const first = await tabs.boundingBox();
+    await sleep(2 * LATE_MS);
+    if ((await tabs.boundingBox()).y !== first.y) moved.push(`${address} after ${late}`);
+  };
+  // On a phone, the buttons of a heading take lines of their own.
+  await page.setViewportSize({ width: 400, height: 850 });
+  for (const address of (await everyAddress()).filter((it) => /^#\/(stacks\/shop|services\/shop_web|tasks\/\w+)$/.test(it))) {
+    late = undefined;
+    await open(address);
+    assert.ok(requested.size > 0, address);
+    for (late of [...requested]) await open(address);
+  }
+  assert.deepEqual(moved, []);
 });

@@ -1,6 +1,7 @@
 // The parts that every page is arranged from.
 
 import { classes, html, useEffect } from "../lib/html.js";
+import { isPending } from "../lib/resource.js";
 import { href } from "../lib/router.js";
 import { Icon } from "./icon.js";
 import { CommandLine, Message } from "./text.js";
@@ -37,7 +38,8 @@ export function Page({ title, parents = [], status, subtitle, actions, children 
 }
 
 /**
- * Links to the views of one object.
+ * Links to the views of one object. A page shows them only when it has read what its heading needs: if they moved when that
+ * arrives, a click would miss them.
  * @param {object} props
  * @param {string[]} props.base The path of the object's page.
  * @param {string | undefined} props.current The segment of the current tab.
@@ -111,8 +113,9 @@ export const Loading = () => html`<p class="loading muted" role="status">Loading
  * @template Data
  * @param {{ resource: Resource<Data>, children: (data: Data) => Children }} props
  */
-export function Loaded({ resource: { data, error }, children }) {
-  if (data === undefined && !error) return html`<${Loading} />`;
+export function Loaded({ resource, children }) {
+  if (isPending(resource)) return html`<${Loading} />`;
+  const { data, error } = resource;
   const title = data !== undefined ? "This may be outdated" : { 403: "Not allowed", 404: "Not found" }[error?.status ?? 0] ?? "Not available";
   return html`
     ${error && html`<${Notice} tone="warning" title=${title}><${Message} text=${error.message} /><//>`}

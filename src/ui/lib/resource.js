@@ -64,3 +64,9 @@ export function useResource(path, query = {}, { intervalMs = DEFAULT_INTERVAL_MS
   useEffect(() => { if (hasResult) poller.refresh(); }, [refreshOn]);
   return hasResult ? result : { data: undefined, error: undefined };
 }
+
+/**
+ * Whether the first request has neither been answered nor failed.
+ * @param {Resource<unknown>} resource
+ */
+export const isPending = ({ data, error }) => data === undefined && !error;

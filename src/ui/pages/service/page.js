@@ -1,7 +1,7 @@
 // The page of a service: its heading with the actions, and its tabs.
 
 import { ServiceCharts } from "../../components/charts/panels.js";
-import { Card, EmptyState, Loaded, Page, Tabs } from "../../components/layout.js";
+import { Card, EmptyState, Loaded, Loading, Page, Tabs } from "../../components/layout.js";
 import { ServiceLink } from "../../components/links.js";
 import { LogViewer } from "../../components/logs/viewer.js";
 import { Badge } from "../../components/status.js";
@@ -10,7 +10,7 @@ import { findByName, useCluster } from "../../lib/cluster.js";
 import { shortImage } from "../../lib/format.js";
 import { serviceHealth } from "../../lib/health.js";
 import { html, useRef } from "../../lib/html.js";
-import { useResource } from "../../lib/resource.js";
+import { isPending, useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
 import { mayOnService, serviceDenial } from "../../lib/session.js";
 import { ActionButtons } from "./actions.js";
@@ -61,6 +61,9 @@ function ExistingService({ service, tab }) {
   // The terminal stays mounted, so that its session survives a look at the other tabs.
   const hasShownTerminal = useRef(false);
   hasShownTerminal.current ||= tab === "terminal";
+  if (isPending(resource) || (mayDeploy && isPending(configuration))) {
+    return html`<${Page} title=${service.Name} parents=${parents}><${Loading} /><//>`;
+  }
   const content = () => {
     switch (tab) {
       case "logs": return html`<${LogViewer} service=${service.ID} />`;

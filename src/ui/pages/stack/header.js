@@ -17,13 +17,13 @@ import { hostsOf } from "./sites.js";
  * @param {object} props
  * @param {string} props.stack
  * @param {Service[]} props.services
- * @param {StackHistoryResponse} [props.history] Absent until both the history and the git source have been read.
+ * @param {StackHistoryResponse} [props.history] Absent if it could not be read.
  * @param {ApiGitSource} [props.source]
  * @param {[address: string, url: string][]} props.sites
  * @param {PausedHost[]} props.paused
  */
 export function StackActions({ stack, services, history, source, sites, paused }) {
-  const denied = stackDenial(stack), reason = denied ?? (history ? null : "The stack's history has not been read yet.");
+  const denied = stackDenial(stack), reason = denied ?? (history ? null : "The stack's history could not be read.");
   // The main site tends to have the shortest address.
   const [url] = sites.map((site) => site[1]).filter(Boolean).sort((a, b) => a.length - b.length);
   const hosts = hostsOf(sites), hasFile = Boolean(history?.FilesOf);

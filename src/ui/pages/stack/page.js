@@ -7,7 +7,7 @@ import { Message, RelativeTime } from "../../components/text.js";
 import { apiPath } from "../../lib/api.js";
 import { sortedByName, useCluster } from "../../lib/cluster.js";
 import { html, useMemo } from "../../lib/html.js";
-import { useResource } from "../../lib/resource.js";
+import { isPending, useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
 import { mayDeployStack } from "../../lib/session.js";
 import { stopAction } from "./actions.js";
@@ -55,22 +55,24 @@ function LatestDeployNotice({ stack, deploy }) {
 
 /** @param {PageProps} props */
 export default function StackPage({ path: [stack = "", tab = "", number] }) {
-  const all = useCluster().services, { data: source, error: sourceError } = useGitSource(stack);
+  const all = useCluster().services, git = useGitSource(stack), source = git.data;
   const services = useMemo(() => sortedByName([...all.values()].filter((service) => service.Stack === stack)), [all, stack]);
   const updates = services.map((service) => `${service.Update} ${service.Wanted}`).join() + source?.State;
   const history = useResource(apiPath`/x/v1/stacks/${stack}/history`, {}, { refreshOn: updates });
-  const { Routes: routes, Paused: allPaused } = useRouteList(updates), paused = allPaused.filter((it) => it.Stack === stack);
+  const routes = useRouteList(updates);
+  if ([git, history, routes].some(isPending)) return html`<${Page} title=${stack} parents=${PARENTS}><${Loading} /><//>`;
+  const paused = routes.data?.Paused.filter((it) => it.Stack === stack) ?? [];
   /** @type {DeploySummary | undefined} */
   const latest = history.data?.Deploys.at(-1);
-  const mayDeploy = mayDeployStack(stack), sites = sitesOf(routes, services);
+  const mayDeploy = mayDeployStack(stack), sites = sitesOf(routes.data?.Routes ?? [], services);
   const isOnGitCard = source && latest?.Source.Kind === "git" && ["", "file"].includes(tab);
   if (services.length === 0 && !latest && !source) {
-    const missing = () => (!sourceError ? html`<${Loading} />` : html`
+    const missing = () => html`
       <${Card}>
         <${EmptyState} icon="stack" title="There is no such stack">
           It may have been removed. ${mayDeploy && html`<a href=${href(["new-stack"], { name: stack })}>Create it</a>`}
         <//>
-      <//>`);
+      <//>`;
     return html`<${Page} title=${stack} parents=${PARENTS}><${Loaded} resource=${history}>${missing}<//><//>`;
   }
   /** @param {StackHistoryResponse} data */
@@ -82,7 +84,7 @@ export default function StackPage({ path: [stack = "", tab = "", number] }) {
   return html`
     <${Page} title=${stack} parents=${PARENTS} status=${html`<${StackHealth} stack=${stack} />`}
       subtitle=${sites.length > 0 && html`<${Sites} sites=${sites} />`}
-      actions=${html`<${StackActions} stack=${stack} services=${services} history=${(source ?? sourceError) && history.data} source=${source}
+      actions=${html`<${StackActions} stack=${stack} services=${services} history=${history.data} source=${source}
         sites=${sites} paused=${paused} />`}>
       <${Tabs} base=${["stacks", stack]} current=${tab} tabs=${[["", "Services"], ["logs", "Logs"], ["variables", "Variables"], ["domains", "Domains"], mayDeploy && ["file", "File"], ["history", "History"], ["settings", "Settings"]]} />
       <${MaintenanceNotices} paused=${paused} />

@@ -5,6 +5,7 @@ import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { urlOf } from "../../lib/route-summary.js";
 
+/** @import { Resource } from "../../lib/resource.js" */
 /** @import { Service } from "../../types.js" */
 /** @import { ListedRoute, RoutesResponse } from "../../api-types.js" */
 
@@ -12,12 +13,11 @@ const ROUTES_INTERVAL_MS = 15000;
 
 /**
  * @param {unknown} [refreshOn]
- * @returns {RoutesResponse}
+ * @returns {Resource<RoutesResponse>}
  */
-export const useRouteList = (refreshOn) =>
-  useResource("/x/v1/routes", {}, { intervalMs: ROUTES_INTERVAL_MS, refreshOn }).data ?? { Routes: [], Notes: [], Paused: [] };
+export const useRouteList = (refreshOn) => useResource("/x/v1/routes", {}, { intervalMs: ROUTES_INTERVAL_MS, refreshOn });
 
-export const useRoutes = () => useRouteList().Routes;
+export const useRoutes = () => useRouteList().data?.Routes ?? [];
 
 /**
  * Returns the sites of some services. An address without a single host name, such as a wildcard, has no URL.
