@@ -65,6 +65,34 @@ fn a_snapshot_of_the_only_manager_does_not_overwrite_the_newer_standby_copy() {
 }
 
 #[test]
+fn a_writer_starts_after_a_restore_of_the_cluster_that_knows_only_an_older_standby_copy() {
+    let lab = Lab::cluster(3, 1);
+    start_database(&lab, 2);
+    let path = |name: &str| crate::lab::state().join(name).display().to_string();
+    let (file, key) = (path("older.swarm"), path("older.key"));
+    std::fs::write(&key, "correct horse battery\n").unwrap();
+    swarm(&lab, &format!("backup create --passphrase-file {key} {file}"));
+    let in_backup = last_write(&lab, 2, "time").unwrap();
+    let newer = || last_write(&lab, 3, "time").filter(|it| *it > in_backup + 10);
+    let copied = lab.until_some("the standby copy is newer than the backup", newer);
+    swarm(&lab, "leave --force");
+    lab.act(&["shutdown", "2"]);
+    swarm(
+        &lab,
+        &format!("backup restore --passphrase-file {key} --advertise-addr 10.99.0.1 {file}"),
+    );
+    lab.act(&["start", "2"]);
+    let host = lab.until_some("the service runs again", || {
+        [2, 3].into_iter().find(|host| lab.writers(*host, "db") == 1)
+    });
+    lab.until("it has found the later writes", || {
+        last_write(&lab, host, "found-time").is_some_and(|it| it >= copied)
+    });
+    let ready = format!("volume inspect host-{host}/db-b --format {{{{.Failover.Ready}}}}");
+    lab.until("the volume could fail over", || swarm(&lab, &ready) == "true");
+}
+
+#[test]
 fn a_host_whose_disk_was_full_takes_the_standby_copy_afterwards() {
     let lab = Lab::cluster_with(3, 1, &[("LAB_DATA_DISK", "1G")]);
     start_database(&lab, 2);
