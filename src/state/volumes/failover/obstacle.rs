@@ -62,8 +62,10 @@ pub enum FailoverObstacle {
     UnsuitableStandby(String),
     /// The node with the standby copies could not start the services, because a disk accepts no writes.
     StandbyDisk {
-        /// What is on the disk, with the name of the node.
-        what: String,
+        /// The name of the node.
+        host: String,
+        /// The volume whose standby copy is on the disk; `None` for the disk with the daemon's state.
+        volume: Option<String>,
         fault: DiskFault,
     },
     /// The named node with the standby copies was withdrawn from the lease.
@@ -134,7 +136,9 @@ impl fmt::Display for FailoverObstacle {
                 write!(f, "{host}, which has the standby copy, is down or was removed")
             }
             Self::UnsuitableStandby(reason) => f.write_str(reason),
-            Self::StandbyDisk { what, fault } => write!(f, "{what} {}", VolumeFault::Disk(*fault)),
+            Self::StandbyDisk { host, volume, fault } => {
+                f.write_str(&standby_disk_reason(host, volume.as_deref(), *fault))
+            }
             Self::Withdrawn(host) => write!(
                 f,
                 "the standby copy on {host} was unavailable or too old, so the service was left to run without a lease"
@@ -149,4 +153,16 @@ impl fmt::Display for FailoverObstacle {
             ),
         }
     }
+}
+
+fn standby_disk_reason(host: &str, volume: Option<&str>, fault: DiskFault) -> String {
+    let content = match volume {
+        Some(volume) => format!("the standby copy of {volume} on {host}"),
+        None => format!("the daemon's state on the standby host {host}"),
+    };
+    let remedy = match fault {
+        DiskFault::Full => "free up space there",
+        DiskFault::Hung | DiskFault::Failing => "repair the disk",
+    };
+    format!("{content} {}: {remedy}", VolumeFault::Disk(fault))
 }

@@ -56,12 +56,10 @@ impl FailoverGroup<'_> {
         let node = self.state.node(standby)?;
         let report = node.volume_faults()?;
         let host = node.title();
-        let (what, fault) = match report.disks.iter().find(|(volume, _)| self.has(volume)) {
-            Some((volume, probe)) => {
-                (format!("the standby copy of {volume} on {host}"), probe.fault)
-            }
-            None => (format!("the daemon's state on the standby host {host}"), report.state_disk?),
+        let (volume, fault) = match report.disks.iter().find(|(volume, _)| self.has(volume)) {
+            Some((volume, probe)) => (Some(volume.clone()), probe.fault),
+            None => (None, report.state_disk?),
         };
-        Some(FailoverObstacle::StandbyDisk { what, fault })
+        Some(FailoverObstacle::StandbyDisk { host, volume, fault })
     }
 }
