@@ -104,11 +104,13 @@ impl OverlayHandle {
         // The rules come first, so that no tunnel is ever up without them.
         let rules = self.load_ruleset(next, depth, &mut state.loaded).await;
         report.rules_loaded = *rules.as_ref().unwrap_or(&false);
-        if !next.segments.is_empty() && rules.is_err() {
+        if let Err(error) = &rules
+            && !next.segments.is_empty()
+        {
             state.before_failed_rules.get_or_insert_with(|| state.desired.clone());
             // Without the rules, tasks could reach the host and other networks, so neither tunnels
             // nor exceptions in other firewalls are set up.
-            rules.clone()?;
+            return Err(error.clone());
         }
         let done = match quick {
             Some(ops) => self.perform(ops, &mut report).await,

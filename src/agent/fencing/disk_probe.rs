@@ -27,7 +27,7 @@ const NO_SPACE: u64 = 1 << 20;
 
 /// What a probe writes beside.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum ProbeTarget {
+enum DiskProbeTarget {
     /// The current copy or the standby copy of a volume.
     Volume(String),
     /// The journal of a standby node, which records each task before it starts.
@@ -81,11 +81,11 @@ pub(super) async fn run(agent: AgentHandle) {
 }
 
 impl AgentHandle {
-    fn probe_targets(&self, set: &AssignmentSet) -> Vec<ProbeTarget> {
+    fn probe_targets(&self, set: &AssignmentSet) -> Vec<DiskProbeTarget> {
         let with_standby = set.volume_leases().filter(|it| it.standby.is_some());
         let is_standby = set.volume_leases().any(|it| it.standby == Some(self.settings.node));
-        let volumes = with_standby.map(|it| ProbeTarget::Volume(it.volume.clone()));
-        volumes.chain(is_standby.then_some(ProbeTarget::State)).collect()
+        let volumes = with_standby.map(|it| DiskProbeTarget::Volume(it.volume.clone()));
+        volumes.chain(is_standby.then_some(DiskProbeTarget::State)).collect()
     }
 
     /// Whether the node lets its volume leases expire, and then gives them up.
@@ -95,7 +95,7 @@ impl AgentHandle {
     }
 
     /// Returns the target when it needs no more probes.
-    async fn probe_disk(&self, target: ProbeTarget) -> ProbeTarget {
+    async fn probe_disk(&self, target: DiskProbeTarget) -> DiskProbeTarget {
         let (mut root, mut fault) = (None, None);
         while fault.is_some()
             || self.probe_targets(&self.shared.assignments.borrow()).contains(&target)
@@ -104,10 +104,10 @@ impl AgentHandle {
             // The engine is asked once, since it fails together with its disk.
             if root.is_none() {
                 root = match &target {
-                    ProbeTarget::Volume(name) => {
+                    DiskProbeTarget::Volume(name) => {
                         self.deps.runtime.volume_dir(name).await.ok().flatten()
                     }
-                    ProbeTarget::State => Some(self.settings.data_dir.clone()),
+                    DiskProbeTarget::State => Some(self.settings.data_dir.clone()),
                 };
             }
             let Some(root) = &root else { continue };
@@ -119,7 +119,7 @@ impl AgentHandle {
     }
 
     /// Waits for the probe however long it takes, so that no second one is blocked beside it.
-    async fn read_disk(&self, target: &ProbeTarget, root: PathBuf) -> Option<DiskReading> {
+    async fn read_disk(&self, target: &DiskProbeTarget, root: PathBuf) -> Option<DiskReading> {
         let machine = std::sync::Arc::clone(&self.deps.env.machine);
         let mut probe = pin!(self.scope.blocking(move || {
             let error = write_to(&root).err().and_then(|it| it.raw_os_error()).map(Errno::from_raw);
@@ -135,8 +135,8 @@ impl AgentHandle {
                 }
             };
         let have_tasks_stopped = match target {
-            ProbeTarget::Volume(name) => self.have_tasks_stopped(name),
-            ProbeTarget::State => false,
+            DiskProbeTarget::Volume(name) => self.have_tasks_stopped(name),
+            DiskProbeTarget::State => false,
         };
         Some(DiskReading { write_error, free_bytes, have_tasks_stopped })
     }
@@ -148,15 +148,17 @@ impl AgentHandle {
         users.map(|it| running.contains(&it.id)).max() == Some(false)
     }
 
-    fn set_disk_fault(&self, target: &ProbeTarget, fault: Option<DiskFault>) {
+    fn set_disk_fault(&self, target: &DiskProbeTarget, fault: Option<DiskFault>) {
         self.shared.volume_faults.send_if_modified(|report| {
             let before = match (target, fault) {
-                (ProbeTarget::Volume(name), Some(fault)) => {
+                (DiskProbeTarget::Volume(name), Some(fault)) => {
                     let probe = FailedDiskProbe { fault, since: Timestamp::default() };
                     report.disks.insert(name.clone(), probe).map(|it| it.fault)
                 }
-                (ProbeTarget::Volume(name), None) => report.disks.remove(name).map(|it| it.fault),
-                (ProbeTarget::State, _) => std::mem::replace(&mut report.state_disk, fault),
+                (DiskProbeTarget::Volume(name), None) => {
+                    report.disks.remove(name).map(|it| it.fault)
+                }
+                (DiskProbeTarget::State, _) => std::mem::replace(&mut report.state_disk, fault),
             };
             if before != fault {
                 tracing::warn!(disk = ?target, ?fault, "the state of a disk has changed");

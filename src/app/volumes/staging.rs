@@ -85,15 +85,14 @@ pub(super) fn next_serial(app: &App, copy: &CurrentVolumeCopy) -> u64 {
     if is_stored { app.env.clock.now().0.max(copy.serial().saturating_add(1)) } else { 0 }
 }
 
-/// The latest version that the node `to` is known to have, if it keeps a volume's standby copy. Versions from before the source
-/// got the volume have the serials of another node.
+/// The latest version that the node `to` is known to have, if it keeps a volume's standby copy.
 pub(super) fn recorded_version(
     state: &State,
     copy: &CurrentVolumeCopy,
     to: NodeId,
 ) -> Option<NumberedStandbyVersion> {
     let standby = copy.standby().filter(|it| it.node == to)?;
-    let as_of = copy.claims().iter().map(|it| it.since).fold(standby.copied, Timestamp::max);
+    let as_of = copy.standby_recorded_as_of(standby);
     let version = NumberedStandbyVersion { as_of, serial: standby.serial };
     state.format().has(Format::VOLUME_FAULTS).then_some(version)
 }

@@ -70,6 +70,13 @@ impl CurrentVolumeCopy {
         self.claims.iter().find_map(|it| it.standby.as_ref())
     }
 
+    /// The time up to which the managers know the versions of a standby copy. It is never before this node got the volume:
+    /// earlier versions have the serials of another node.
+    #[must_use]
+    pub fn standby_recorded_as_of(&self, standby: &StandbyCopy) -> Timestamp {
+        self.claims().iter().map(|it| it.since).fold(standby.copied, Timestamp::max)
+    }
+
     /// The serial that this copy must have reached, because its standby copy has; 0 if none is known.
     #[must_use]
     pub fn serial(&self) -> u64 {

@@ -29,7 +29,7 @@ impl VolumeOwnershipLookup<'_> {
     /// snapshot. The copy may have been put back too: the next update, which is overdue, finds that out or records its error.
     pub(super) fn has_unrecorded_standby(self, copy: &CurrentVolumeCopy) -> bool {
         let Some(standby) = copy.standby().filter(|it| it.is_for_failover) else { return false };
-        let recorded = copy.claims().iter().map(|it| it.since).fold(standby.copied, Timestamp::max);
+        let recorded = copy.standby_recorded_as_of(standby);
         let marker = self.reported(standby.node, copy.volume()).and_then(|it| it.marker);
         let is_later = marker.is_some_and(|it| {
             it.kind == InactiveVolumeCopyKind::Standby
