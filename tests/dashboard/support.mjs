@@ -110,7 +110,9 @@ export async function openDashboard(t, address = "#/", { token, ...options } = {
   const context = await newContext(problems, options);
   const dashboard = token ? null : await startDashboard();
   t.after(async () => {
-    for (const tab of t.error ? context.pages() : []) t.diagnostic(`${tab.url()} shows:\n${await tab.locator("body").innerText().catch(String)}`);
+    for (const frame of t.error ? context.pages().flatMap((tab) => tab.frames()) : []) {
+      t.diagnostic(`${frame.url()} shows:\n${await frame.locator("body").innerText().catch(String)}`);
+    }
     await context.unrouteAll({ behavior: "ignoreErrors" });
     await context.close();
     dashboard?.child.kill();
