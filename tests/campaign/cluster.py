@@ -175,7 +175,6 @@ class Cluster:
             require(lambda: "the previous database still runs" if self._hosts_of(DATABASE) else "")
         for path in self._shared.glob("database-*"):
             path.unlink()
-        self.records = [it for it in self.records if not (isinstance(it, Write) and it.slot == DATABASE)]
         self.volume = f"data-{int(time.time())}"
         self.activate([writer])
         if self.layout.is_new:
@@ -192,6 +191,14 @@ class Cluster:
             wait_for(lambda: "" if self.copies(1)[1] else "there is no copy", 20)
             (self._shared / PAUSE_FILE).unlink()
         require(lambda: "" if any(self._shared.glob("database-*")) else "the database has not started")
+        self._forget_previous_database()
+
+    def _forget_previous_database(self) -> None:
+        """Its rows are in another volume. They are told apart by task, since it confirms writes until it has stopped."""
+        tasks = self.lab.swarm(1, "service", "ps", "--quiet", "--no-trunc", DATABASE).split()
+        self.recent(0)
+        self.records = [it for it in self.records if not (isinstance(it, Write) and it.slot == DATABASE)
+                        or it.task and any(task.startswith(it.task.id) for task in tasks)]
 
     def _place(self, service: str, hosts: list[int]) -> None:
         self.lab.swarm(1, "service", "scale", "--detach", f"{service}=0")
