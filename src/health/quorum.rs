@@ -85,8 +85,8 @@ impl SelfFencingTasks {
 
 /// Returns why the managers can store no change, as far as this manager knows. The replicated state cannot show that.
 ///
-/// A log that refuses users' changes for lack of space counts, although an only manager may still have room to replace tasks: that
-/// room is a few megabytes, on which no promise of a failover can rest.
+/// A log that refuses users' changes for lack of space counts, although an only manager may still have room to replace tasks:
+/// that room is a few megabytes, on which no promise of a failover can rest.
 #[must_use]
 pub fn why_no_commits(facts: &HealthInputs<'_>) -> Option<String> {
     let (local, state) = (facts.local, facts.state?);
