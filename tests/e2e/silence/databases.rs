@@ -34,8 +34,11 @@ fn outlive_the_manager(lab: &Lab, absence: Duration) {
     let before = containers();
     lab.act(&["isolate", "1"]);
     sleep(absence);
+    // The link is down in between, or else the source could reach the manager before the partition begins.
+    lab.act(&["cut", "1"]);
     lab.act(&["heal"]);
     lab.act(&["partition", "1", "2"]);
+    lab.act(&["mend", "1"]);
     lab.until("the standby node is back", || lab.ready() >= 2);
     sleep(AFTERMATH);
     lab.act(&["heal"]);
@@ -44,7 +47,9 @@ fn outlive_the_manager(lab: &Lab, absence: Duration) {
     assert_eq!(containers(), before, "{}", swarm(lab, "service ps --no-trunc db plain"));
     let times: Vec<u64> = read(lab, 2, "rows").lines().map(|it| it.parse().unwrap()).collect();
     let gap = times.windows(2).map(|it| it[1] - it[0]).max().unwrap();
-    assert!(gap < 10 && !lab.log(2).contains("pausing a task"), "no write for {gap} s");
+    let logs = [1, 2, 3].map(|host| lab.log(host));
+    let was_paused = logs[1].contains("pausing a task");
+    assert!(gap < 10 && !was_paused, "no write for {gap} s\n{}", logs.join("\n"));
 }
 
 #[test]
