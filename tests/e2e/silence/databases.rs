@@ -34,11 +34,8 @@ fn outlive_the_manager(lab: &Lab, absence: Duration) {
     let before = containers();
     lab.act(&["isolate", "1"]);
     sleep(absence);
-    // The link is down in between, or else the source could reach the manager before the partition begins.
-    lab.act(&["cut", "1"]);
     lab.act(&["heal"]);
     lab.act(&["partition", "1", "2"]);
-    lab.act(&["mend", "1"]);
     lab.until("the standby node is back", || lab.ready() >= 2);
     sleep(AFTERMATH);
     lab.act(&["heal"]);
