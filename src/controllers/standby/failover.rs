@@ -124,6 +124,8 @@ async fn assign_standby(
             step @ (FailoverStep::WithdrawStandby | FailoverStep::ReinstateStandby) => {
                 let is_withdrawn = step == FailoverStep::WithdrawStandby;
                 let node = group.standby().ok_or_else(changed_meanwhile)?.node;
+                let verb = if is_withdrawn { "withdrawing" } else { "reinstating" };
+                tracing::info!(volume = key.volume, node.id = %node, "{verb} a standby copy");
                 return Ok(edit_standby(&read.view, &group, node, |it| StandbyCopy {
                     is_withdrawn,
                     ..it

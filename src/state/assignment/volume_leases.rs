@@ -24,14 +24,32 @@ pub(super) fn update(leases: &mut LeasesByNode, view: &View, before: &View) {
     }
     let mut by_node: BTreeMap<NodeId, Vec<_>> =
         leases.iter().map(|(node, _)| (*node, Vec::new())).collect();
-    for lease in by_copy.into_values() {
+    for lease in by_copy.values() {
         for node in lease.standby.into_iter().chain([lease.source]) {
-            by_node.entry(node).or_default().push(Arc::clone(&lease));
+            by_node.entry(node).or_default().push(Arc::clone(lease));
+        }
+    }
+    for lease in by_copy.values() {
+        let Some(node) = former_standby(view, lease) else { continue };
+        let of_node = by_node.entry(node).or_default();
+        // A node has one volume of each name.
+        if of_node.iter().all(|it| it.volume != lease.volume) {
+            of_node
+                .push(Arc::new(VolumeLease { standby: Some(node), ..VolumeLease::clone(lease) }));
         }
     }
     for (node, of_node) in by_node {
         leases.set(node, Some(of_node).filter(|it| !it.is_empty()));
     }
+}
+
+/// Returns the node that must go on renewing a lease, because the source has not confirmed that the node was withdrawn or
+/// replaced. Otherwise a source that lost the leader at that moment would pause writers that can have no successor.
+fn former_standby(state: &State, lease: &VolumeLease) -> Option<NodeId> {
+    let node = state.node(lease.source)?.fencing_of(&lease.volume)?.standby()?;
+    // No task starts on a volume whose lease its node renews.
+    let is_in_use = || state.claims_on(node, &lease.volume).next().is_some();
+    (lease.standby != Some(node) && state.node(node).is_some() && !is_in_use()).then_some(node)
 }
 
 fn may_differ(view: &View, before: &View) -> bool {
@@ -41,6 +59,7 @@ fn may_differ(view: &View, before: &View) -> bool {
             node.agent_supports(Format::VOLUME_LEASES),
             node.writers_stopped_at(),
             node.has_lease_watchdog(),
+            node.volume_leases().map(|it| it.held.clone()),
         )
     };
     let mut nodes = view.nodes.differences(&before.nodes).into_iter();

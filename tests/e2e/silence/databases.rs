@@ -42,6 +42,10 @@ fn outlive_the_manager(lab: &Lab, absence: Duration) {
     lab.until("all nodes are ready", || lab.ready() == 3);
     sleep(AFTERMATH);
     assert_eq!(containers(), before, "{}", swarm(lab, "service ps --no-trunc db plain"));
+    assert_never_paused(lab);
+}
+
+fn assert_never_paused(lab: &Lab) {
     let times: Vec<u64> = read(lab, 2, "rows").lines().map(|it| it.parse().unwrap()).collect();
     let gap = times.windows(2).map(|it| it[1] - it[0]).max().unwrap();
     let logs = [1, 2, 3].map(|host| lab.log(host));
@@ -67,6 +71,23 @@ mod full {
     #[test]
     fn databases_outlive_ten_minutes_without_the_manager() {
         outlive_the_manager(&cluster(), Duration::from_secs(600));
+    }
+
+    #[test]
+    fn a_database_that_misses_the_withdrawal_of_its_standby_keeps_running() {
+        let lab = cluster();
+        // With this period, the source still counts as up when the withdrawal is due.
+        swarm(&lab, "update --dispatcher-heartbeat 6s");
+        lab.act(&["partition", "1", "3"]);
+        lab.until("the standby node is down", || lab.ready() == 2);
+        lab.act(&["partition", "1", "2"]);
+        lab.until("the source is down", || lab.ready() == 1);
+        lab.act(&["heal"]);
+        lab.act(&["partition", "1", "2"]);
+        lab.until("the standby node is back", || lab.ready() == 2);
+        sleep(Duration::from_secs(25));
+        assert!(lab.log(1).contains("withdrawing a standby copy"), "{}", lab.log(1));
+        assert_never_paused(&lab);
     }
 
     #[test]

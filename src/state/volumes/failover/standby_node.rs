@@ -21,7 +21,7 @@ impl<'a> FailoverGroup<'a> {
         let present = self.standby().and_then(|it| self.state.node(it.node)).map(Arc::as_ref);
         let stays = |node: &&Node| match down_since(node) {
             _ if node.has_broken_disk() => false,
-            Some(since) => now.since(since) <= policy.max_age,
+            Some(since) => now.since(since) <= policy.max_age || !self.stays_down(node, now),
             // The node's engine may be restarting.
             None if node.spec.availability == Availability::Active && !node.takes_tasks() => {
                 self.copied().is_some_and(|at| now.since(at) <= policy.max_age)

@@ -8,13 +8,14 @@ use swarm_domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::fault::{DiskFault, FailedDiskProbe, VolumeFaultReport};
 use swarm_domain::volume::lease::{ExpiredLease, FencingMode, VolumeLeaseReport};
-use swarm_domain::{ClaimId, Cluster, Task, TaskState};
+use swarm_domain::{AssignmentSet, ClaimId, Cluster, Task, TaskState};
 
 use super::*;
+use crate::assignment::{AssignmentIndex, for_node};
 use crate::fixtures::{
     cluster, commit, create, node, node_id, placed, put, service, small, version,
 };
-use crate::{Change, Object, Precondition};
+use crate::{Change, Object, Precondition, View};
 
 const VOLUMES: [&str; 2] = ["data", "wal"];
 
@@ -161,6 +162,46 @@ fn a_standby_that_stays_down_or_is_drained_is_replaced() {
     let mut fixture = Fixture::with_standby(&failover_labels());
     fixture.edit_node(2, |node| node.spec.availability = Availability::Drain);
     assert_eq!(fixture.step(101), FailoverStep::SetStandby(node_id(3)));
+}
+
+#[test]
+fn after_an_absence_of_the_managers_the_standby_gets_time_to_follow_the_source() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    fixture.lose(2, at(110));
+    fixture.edit_node(1, |node| node.status.since = at(700));
+    assert_eq!(fixture.step(709), FailoverStep::Wait);
+    assert_eq!(fixture.step(710), FailoverStep::SetStandby(node_id(3)));
+}
+
+#[test]
+fn a_former_standby_renews_the_lease_until_the_source_has_confirmed_the_change() {
+    let changes: [fn(&VolumeClaim) -> Option<StandbyCopy>; 3] = [
+        |it| it.standby.clone().map(|it| StandbyCopy { is_withdrawn: true, ..it }),
+        |it| Some(standby_on(it, &node(3), policy())),
+        |_| None,
+    ];
+    for change in changes {
+        let mut fixture = Fixture::with_standby(&failover_labels());
+        let claim = fixture.claim("data");
+        let standby = change(&claim);
+        let next = standby.as_ref().filter(|it| !it.is_withdrawn).map(|it| it.node);
+        fixture.put_claim(VolumeClaim { standby, ..claim });
+        let mut index = AssignmentIndex::new(&View::new(fixture.0.clone()));
+        let mut standbys_sent = |held| {
+            fixture.report_leases(|it| it.held = [("data".to_owned(), held)].into());
+            index.update_tasks(&View::new(fixture.0.clone()));
+            [1, 2].map(|number| {
+                let all = for_node(node_id(number), &index);
+                let set =
+                    AssignmentSet::default().after(all.since(None, &all.shared().since(None)));
+                set.unwrap().volume_leases().find(|it| it.volume == "data").map(|it| it.standby)
+            })
+        };
+        let former = node_id(2);
+        assert_eq!(standbys_sent(FencingMode::Standby(former)), [Some(next), Some(Some(former))]);
+        let confirmed = next.map_or(FencingMode::NoSuccessor, FencingMode::Standby);
+        assert_eq!(standbys_sent(confirmed), [Some(next), None]);
+    }
 }
 
 /// Makes an attempt every 10 s from second 130 on, and returns the seconds at which another node than n2 was tried.

@@ -9,6 +9,14 @@ use swarm_domain::{Format, Node, Timestamp};
 use super::{FailoverGroup, FailoverStep, down_since};
 
 impl FailoverGroup<'_> {
+    /// Whether a standby node has had the time to return. That counts from the source's own return at the earliest: while both
+    /// were down, the fault may have been the managers'.
+    pub(super) fn stays_down(&self, standby: &Node, now: Timestamp) -> bool {
+        let source_since = self.state.node(self.node).map(|it| it.status.since).unwrap_or_default();
+        down_since(standby)
+            .is_some_and(|at| now.since(at.max(source_since)) >= Timing::DEFAULT.return_grace)
+    }
+
     pub(super) fn withdrawal_step(
         &self,
         standby: &Node,
@@ -19,8 +27,7 @@ impl FailoverGroup<'_> {
         let is_too_old = self.copied().is_some_and(|at| self.copy_age(at, now) > policy.max_age);
         let copies = || self.claims().filter_map(|it| it.standby.as_ref());
         // A host that shuts down may take the quorum with it.
-        let is_away = standby.is_shutting_down()
-            || down_since(standby).is_some_and(|at| now.since(at) >= Timing::DEFAULT.return_grace);
+        let is_away = standby.is_shutting_down() || self.stays_down(standby, now);
         // An old copy whose updates have not failed is about to be updated.
         if is_away || is_too_old && copies().any(|it| !it.error.is_empty()) {
             let is_due = self.state.format().has(Format::STANDBY_WITHDRAWAL)
