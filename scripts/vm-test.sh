@@ -13,13 +13,30 @@ cd "$(dirname "$0")/.."
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 export VM_FILES=$target/vm
 
+# shellcheck disable=SC2016 # The placeholder is apt's.
+debian_mirror() { apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Label: Debian' | sed -n 1p; }
+
+install_qemu() (
+    local suite config
+    install_packages mmdebstrap e2fsprogs
+    # qemu-utils from Debian's backports conflicts with the emulator of the release.
+    if [[ $(qemu-img --version 2>/dev/null) = *~bpo* ]]; then
+        suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)-backports
+        config=$(mktemp --directory)
+        trap 'rm -r "$config"' EXIT
+        { cat /etc/apt/sources.list 2>/dev/null || true; echo "deb $(debian_mirror) $suite main"; } >"$config/sources.list"
+        printf '%s "%s";\n' Dir::Etc::SourceList "$config/sources.list" APT::Default-Release "$suite" >"$config/apt.conf"
+        export APT_CONFIG=$config/apt.conf
+    fi
+    install_packages qemu-system-x86 qemu-utils
+)
+
 # Builds the kernel, the disks and the key, unless this version of the script has done so.
 make_images() {
     local root=$VM_FILES/root mirror
     ! cmp --silent "$0" "$VM_FILES/script" || return 0
     rm -rf "$VM_FILES"; mkdir -p "$VM_FILES"
-    # shellcheck disable=SC2016 # The placeholder is apt's.
-    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Label: Debian' | sed -n 1p)
+    mirror=$(debian_mirror)
     mmdebstrap --quiet --variant=apt --aptopt='Acquire::Check-Date "false"' \
         --include=linux-image-cloud-amd64,systemd-sysv,udev,dbus,kmod,procps,curl,iproute2,openssh-server,docker.io,docker-cli,apparmor,nftables \
         trixie "$root" ${mirror:+"$mirror"}
@@ -42,7 +59,7 @@ make_images() {
 }
 
 install_tools
-type qemu-system-x86_64 qemu-img mmdebstrap &>/dev/null || install_packages qemu-system-x86 qemu-utils mmdebstrap e2fsprogs
+type qemu-system-x86_64 qemu-img mmdebstrap &>/dev/null || install_qemu
 make_images
 if [ -z "${SWARM_BIN:-}" ]; then
     cargo build --locked --workspace --profile test --bins

@@ -3,6 +3,7 @@
 `db` appends rows to a volume with failover, and confirms each over the network once it is on disk. `share` writes to a mount, whose
 data leaves through its host's network, as that of NFS does.
 """
+import contextlib
 import json
 import shlex
 import socketserver
@@ -14,6 +15,9 @@ from typing import Any, NamedTuple
 from .machine import GATEWAY, Machine, wait_until
 
 PORT = 9000
+RESET_ATTEMPTS = 3
+# The number of writes that shows that a service works.
+WRITES = 15
 ROWS = "/var/lib/docker/volumes/data/_data/rows"
 SHARE_UNIT = f"""[Service]
 ExecStart=/bin/bash -c 'while read -r row; do echo $$row >/dev/tcp/{GATEWAY}/{PORT}; done <>/srv/share/writes'
@@ -44,9 +48,11 @@ class Recorder(socketserver.ThreadingTCPServer):
         server: "Recorder"
 
         def handle(self) -> None:
-            if row := self.rfile.readline().decode().strip():
-                service, host, task, _ = row.split()
-                self.server.writes.append(Write(service, host, task, row, time.monotonic()))
+            # A machine that is put back to its snapshot resets its connections.
+            with contextlib.suppress(ConnectionResetError):
+                if row := self.rfile.readline().decode().strip():
+                    service, host, task, _ = row.split()
+                    self.server.writes.append(Write(service, host, task, row, time.monotonic()))
 
     def __init__(self) -> None:
         super().__init__((GATEWAY, PORT), self.Handler)
@@ -77,16 +83,34 @@ class Writers:
         wait_until("the worker fences the share's task", lambda: worker.run("pgrep --full 'lease-time[r]'"))
         self._control("stop")
         self._control("savevm ready")
+        self._tasks = {self.of(name)[-1].task for name in SERVICES}
 
     def reset(self) -> None:
-        """Puts both machines back to the moment at which everything was ready, with their memory and their clocks."""
+        """Puts both machines back to the moment at which everything was ready, with their memory and their clocks.
+
+        An emulator that has just started can be too slow for the heartbeats. If that replaces a task, the machines start again.
+        """
+        for _ in range(RESET_ATTEMPTS):
+            self._load()
+            wait_until("the standby copy has new writes", lambda: self._has_replaced_task() or self._is_writing_and_copying())
+            if not self._has_replaced_task():
+                return
+        raise AssertionError(f"without a fault, a task was replaced in each of {RESET_ATTEMPTS} attempts")
+
+    def _has_replaced_task(self) -> bool:
+        return not {it.task for it in self._recorder.writes} <= self._tasks
+
+    def _is_writing_and_copying(self) -> bool:
+        if any(len(self.of(name)) < WRITES for name in SERVICES):
+            return False
+        return self.of("db")[0].row in self._manager.run(f"cat {ROWS}").splitlines()
+
+    def _load(self) -> None:
         self._control("stop")
         for machine in (self._manager, self._worker):
             machine.load("ready")
         self._recorder.writes.clear()
         self._control("cont")
-        for name in SERVICES:
-            self.await_writes(name, self._worker)
 
     def _control(self, *commands: str) -> None:
         for machine in (self._manager, self._worker):
@@ -95,7 +119,7 @@ class Writers:
     def of(self, service: str) -> list[Write]:
         return [it for it in self._recorder.writes if it.service == service]
 
-    def await_writes(self, service: str, machine: Machine, count: int = 15) -> None:
+    def await_writes(self, service: str, machine: Machine, count: int = WRITES) -> None:
         known = len(self.of(service))
         wait_until(f"{service} writes on {machine.name}", lambda: sum(it.host == machine.name for it in self.of(service)[known:]) >= count)
 
