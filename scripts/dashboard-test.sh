@@ -5,7 +5,7 @@
 #   scripts/dashboard-test.sh ARGUMENT…   runs node, such as with --test tests/dashboard/logs.test.mjs
 #
 # Environment: LAB_NAME, LAB_STATE and SWARM_BIN as for lab.sh; DASHBOARD_FILES (a folder to take the dashboard's files from, such
-# as src/ui); DASHBOARD_SCREENSHOTS (a folder for pictures of the pages).
+# as src/pure/ui); DASHBOARD_SCREENSHOTS (a folder for pictures of the pages).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh

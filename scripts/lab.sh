@@ -26,7 +26,7 @@
 #   lab.sh resume K [WHAT]       continue what was paused (SIGCONT)
 #   lab.sh signal K WHAT NAME    send another signal; a daemon or dockerd that it ends is restarted
 #   lab.sh throttle K            let host K's daemon run for a fifth of each second, until `unthrottle K`
-#   lab.sh failpoint K TEXT      kill host K's daemon; the next one runs with SWARM_FAILPOINTS=TEXT (src/env/failpoints.rs)
+#   lab.sh failpoint K TEXT      kill host K's daemon; the next one runs with SWARM_FAILPOINTS=TEXT (src/base/env/failpoints.rs)
 #   lab.sh files K N             limit host K's daemon to N open files; without N: restore the limit
 #   lab.sh fill K [MIB [DISK]]   fill a disk of host K except for MIB (default 0)
 #   lab.sh empty K               delete the files that fill created

@@ -14,7 +14,7 @@ source_files() { # extensions interpreters, both as regular expressions
         first_line=
         [[ $file == *.rs ]] || IFS= read -r -n 100 first_line <"$file" || true
         if [[ $file =~ $extension || $first_line =~ $shebang ]]; then echo "$file"; fi
-    done < <(find .ci docs/examples scripts src tests \( -path tests/fuzz/corpus -o -path src/ui/vendor -o -name node_modules \) -prune -o -type f -print | sort)
+    done < <(find .ci docs/examples scripts src tests \( -path tests/fuzz/corpus -o -path src/pure/ui/vendor -o -name node_modules \) -prune -o -type f -print | sort)
 }
 
 lint_shell() {

@@ -9,7 +9,7 @@
 #   scripts/sim.sh --case NAME              one generated case, e.g. 1+2,daemon.hung.writer.100@0,update@15 (tests/sim/case.rs)
 #   scripts/sim.sh --seeds N [--first S]    N seeds, starting at S (default 1)
 #   scripts/sim.sh --seed S [--only 2,5]    one seed; with --only, just these faults of its timeline
-#   scripts/sim.sh --bug NAME               with an injected bug (src/env/faults.rs)
+#   scripts/sim.sh --bug NAME               with an injected bug (src/base/env/faults.rs)
 #   scripts/sim.sh --log FILTER             with the members' logs, e.g. swarm=debug
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Copies the dashboard's libraries from npm into src/ui/vendor, with their licences and checksums, so that `cargo build` needs no Node.
+# Copies the dashboard's libraries from npm into src/pure/ui/vendor, with their licences and checksums, so that `cargo build` needs no Node.
 #
 #   scripts/vendor-ui.sh                  copies the versions in scripts/npm/package-lock.json; npm verifies their checksums
 #   scripts/vendor-ui.sh PACKAGE@VERSION… first pins these versions, such as preact@latest
@@ -32,7 +32,7 @@ sed --in-place 's|from"preact"|from"./preact.js"|' "$copies/preact-hooks.js"
 echo 'export default uPlot;' >>"$copies/uplot.js"
 # CodeMirror consists of many packages, and publishes no bundle.
 (cd "$modules/.." && "$modules/.bin/esbuild" --bundle --minify --format=esm --target=es2022 --log-level=warning) \
-    <src/ui/vendor/codemirror.d.ts >"$copies/codemirror.js"
+    <src/pure/ui/vendor/codemirror.d.ts >"$copies/codemirror.js"
 
 packages=$(node --print 'Object.entries(require("./scripts/npm/package-lock.json").packages)
     .filter(([path, { dev }]) => path && !dev).map(([path]) => path.replace("node_modules/", "")).join(" ")')
@@ -43,7 +43,7 @@ done >"$copies/LICENSES.txt"
 (cd "$copies" && LC_ALL=C && sha256sum -- *.css *.js >SHA256SUMS)
 
 if [ "${1:-}" = --check ]; then
-    diff --brief --exclude '*.d.ts' "$copies" src/ui/vendor || { echo "run scripts/vendor-ui.sh" >&2; exit 1; }
+    diff --brief --exclude '*.d.ts' "$copies" src/pure/ui/vendor || { echo "run scripts/vendor-ui.sh" >&2; exit 1; }
 else
-    cp "$copies"/* src/ui/vendor
+    cp "$copies"/* src/pure/ui/vendor
 fi

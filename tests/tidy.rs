@@ -154,13 +154,14 @@ fn sources(dir: &Path) -> Vec<PathBuf> {
     files(dir).into_iter().filter(|path| path.extension().is_some_and(|it| it == "rs")).collect()
 }
 
-/// The source files of the library: each file's path below `src/`, and its text.
+/// The source files of the library: each file's path below its layer, and its text.
 fn library() -> Vec<(String, String)> {
     let src = root().join("src");
     sources(&src)
         .into_iter()
         .map(|path| {
-            let name = path.strip_prefix(&src).unwrap().to_str().unwrap().to_owned();
+            let name = path.strip_prefix(&src).unwrap().to_str().unwrap();
+            let name = name.split_once('/').map_or(name, |(_layer, rest)| rest).to_owned();
             (name, std::fs::read_to_string(&path).unwrap())
         })
         .collect()
@@ -306,7 +307,7 @@ fn api_imports(files: &[(String, String)]) -> BTreeMap<&str, BTreeSet<String>> {
 #[test]
 fn api_modules_have_no_import_cycle() {
     if let Some(cycle) = import_cycle(api_imports(&library())) {
-        panic!("import cycle in src/api: {}; move the shared item down", cycle.join(" -> "));
+        panic!("import cycle in src/managers/api: {}; move the shared item down", cycle.join(" -> "));
     }
 }
 
@@ -453,7 +454,7 @@ fn code_is_safe_outside_of_the_library_for_c_and_the_allocator_setting() {
         for (number, line) in text.lines().enumerate() {
             // The keywords of a Content Security Policy have a hyphen.
             if code(line).replace("unsafe-", "").contains("unsafe") {
-                problems.push(format!("{name}:{}: `unsafe` belongs in src/c", number + 1));
+                problems.push(format!("{name}:{}: `unsafe` belongs in src/clients/c", number + 1));
             }
         }
     }

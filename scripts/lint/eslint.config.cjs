@@ -8,7 +8,7 @@ module.exports = [
     linterOptions: { reportUnusedDisableDirectives: "error" },
     rules: { eqeqeq: ["error", "always", { null: "ignore" }], "no-shadow": "error", "no-var": "error", "prefer-const": "error" },
   },
-  { files: ["src/ui/**"], languageOptions: { globals: globals.browser } },
+  { files: ["src/pure/ui/**"], languageOptions: { globals: globals.browser } },
   { files: ["scripts/**", "tests/**"], languageOptions: { globals: globals.node } },
   // Tests pass functions to the browser.
   { files: ["tests/dashboard/**"], languageOptions: { globals: globals.browser } },

@@ -14,6 +14,6 @@ mkdir -p "$to"/lib/pkgconfig "$to/include"
 install --mode=644 "$target/c/libcontainerv.so" "$to/lib/libcontainerv.so.0"
 install --mode=644 "$target/c/libcontainerv.a" "$to/lib/libcontainerv.a"
 ln --symbolic --force libcontainerv.so.0 "$to/lib/libcontainerv.so"
-install --mode=644 src/c/containerv.h "$to/include/containerv.h"
+install --mode=644 src/clients/c/containerv.h "$to/include/containerv.h"
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | sed -n 1p)
 sed -e "s#@PREFIX@#$prefix#" -e "s#@VERSION@#$version#" scripts/package/containerv.pc >"$to/lib/pkgconfig/containerv.pc"

@@ -1,6 +1,6 @@
 // What the dashboard's tests share: a running lab with the stacks in fixture/, `swarm dashboard`, and Chromium.
 //
-// scripts/dashboard-test.sh runs the tests beside the lab's hosts. With DASHBOARD_FILES=src/ui, the browser gets scripts and styles
+// scripts/dashboard-test.sh runs the tests beside the lab's hosts. With DASHBOARD_FILES=src/pure/ui, the browser gets scripts and styles
 // from that folder in place of those in the program, so that a change to them needs no build.
 
 import assert from "node:assert/strict";

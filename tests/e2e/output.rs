@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::git::server::GitServer;
 use crate::lab::{IMAGE, Lab, disk};
 
-const COMMANDS: &str = include_str!("../../src/cli/tests/commands.txt");
+const COMMANDS: &str = include_str!("../../src/clients/cli/tests/commands.txt");
 
 /// A cluster of a manager and a worker, and the directory with the files of the test.
 struct Shop {

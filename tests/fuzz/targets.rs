@@ -333,7 +333,7 @@ fn service_spec(bytes: &[u8]) {
 
 fn service_specs() -> Vec<Vec<u8>> {
     let samples: serde_json::Value =
-        serde_json::from_str(include_str!("../../src/api/tests/samples.json")).unwrap();
+        serde_json::from_str(include_str!("../../src/managers/api/tests/samples.json")).unwrap();
     let sample = samples["POST services/create (docker CLI 28)"].to_string().into_bytes();
     vec![include_bytes!("../it/upgrade/service-spec.json").to_vec(), sample]
 }

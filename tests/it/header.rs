@@ -1,4 +1,4 @@
-//! The committed header of the C library must match `src/c`; `scripts/gen-header.sh` generates it again.
+//! The committed header of the C library must match `src/clients/c`; `scripts/gen-header.sh` generates it again.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use cbindgen::{Builder, Config, DocumentationStyle, Language, Style};
 
 #[test]
 fn header_is_fresh() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/c");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/clients/c");
     let mut config = Config {
         language: Language::C,
         style: Style::Tag,
@@ -34,5 +34,5 @@ fn header_is_fresh() {
         std::fs::write(&committed, &fresh).unwrap();
     }
     let is_fresh = std::fs::read_to_string(&committed).is_ok_and(|text| text == fresh);
-    assert!(is_fresh, "src/c/containerv.h is stale: run scripts/gen-header.sh");
+    assert!(is_fresh, "src/clients/c/containerv.h is stale: run scripts/gen-header.sh");
 }

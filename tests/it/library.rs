@@ -85,7 +85,7 @@ fn describe(sources: &Sources, folder: &str, name: &str) -> Vec<String> {
     let mut lines = match ["pub struct", "pub enum", "pub type"].map(find).concat()[..] {
         [item] => definition(item),
         [] if name.ends_with("Id") => vec![format!("pub struct {name}")],
-        ref found => panic!("{name} has {} definitions in src/{folder}", found.len()),
+        ref found => panic!("{name} has {} definitions in {folder}", found.len()),
     };
     lines.extend(find("impl").into_iter().flat_map(signatures));
     lines
@@ -94,8 +94,8 @@ fn describe(sources: &Sources, folder: &str, name: &str) -> Vec<String> {
 #[test]
 fn the_documented_interface_is_listed_and_complete() {
     let (src, mut sources) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), Sources::new());
-    for member in ["client", "domain"] {
-        read_sources(&src.join(member), member, &mut sources);
+    for (layer, member) in [("clients", "client"), ("pure", "domain")] {
+        read_sources(&src.join(layer).join(member), member, &mut sources);
     }
     let exports = exports();
     let described =

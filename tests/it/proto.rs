@@ -24,7 +24,7 @@ fn generated(dir: &Path) -> Vec<PathBuf> {
 
 #[test]
 fn generated_code_is_fresh() {
-    let committed = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/wire/gen");
+    let committed = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/base/wire/gen");
     let fresh = tempfile::tempdir().unwrap();
     generate(fresh.path());
     for file in generated(fresh.path()) {

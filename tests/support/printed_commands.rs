@@ -43,6 +43,7 @@ impl PrintedCommand {
         let mut all = BTreeSet::new();
         for path in files(&root, "rs") {
             let file = path.strip_prefix(&root).unwrap().to_str().unwrap();
+            let file = file.split_once('/').map_or(file, |(_layer, rest)| rest);
             if ["tests.rs", "/tests/", "fixtures.rs"].iter().any(|it| file.contains(it)) {
                 continue;
             }

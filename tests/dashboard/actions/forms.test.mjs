@@ -203,7 +203,7 @@ browserTest("a followed stack changes only when the form's patch is committed", 
 });
 
 browserTest("git applies the patch between any two texts", async (t) => {
-  const source = readFileSync(new URL("../../../src/ui/pages/stack/line-difference.js", import.meta.url), "base64");
+  const source = readFileSync(new URL("../../../src/pure/ui/pages/stack/line-difference.js", import.meta.url), "base64");
   const { unifiedDiff } = await import(`data:text/javascript;base64,${source}`), folder = temporaryFolder(t);
   let seed = 1;
   const pick = (...choices) => choices[(seed = (seed * 48271) % 2147483647) % choices.length];

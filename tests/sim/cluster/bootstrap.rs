@@ -75,7 +75,7 @@ impl World {
             addr: net::addr(0),
             authority: CertificateAuthority {
                 // No part of the simulation verifies this certificate, but agents receive its digest.
-                root_pem: include_str!("../../../src/api/tests/next-root.pem").to_owned(),
+                root_pem: include_str!("../../../src/managers/api/tests/next-root.pem").to_owned(),
                 key_pem: Sensitive::new(b"nor this"),
             },
             autolock: Autolock::default(),
