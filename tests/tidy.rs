@@ -307,7 +307,10 @@ fn api_imports(files: &[(String, String)]) -> BTreeMap<&str, BTreeSet<String>> {
 #[test]
 fn api_modules_have_no_import_cycle() {
     if let Some(cycle) = import_cycle(api_imports(&library())) {
-        panic!("import cycle in src/managers/api: {}; move the shared item down", cycle.join(" -> "));
+        panic!(
+            "import cycle in src/managers/api: {}; move the shared item down",
+            cycle.join(" -> ")
+        );
     }
 }
 

@@ -196,7 +196,7 @@ fn services(state: &mut State, size: &Size) {
                 spec.labels.insert(PRIORITY.to_owned(), "-1".to_owned());
             }
         }
-        let (row, version) = Service::create(service, spec, Format::NEWEST);
+        let (row, version) = Service::create(service, spec);
         changes.push(put(Object::Service(Arc::new(row))));
         changes.push(put(Object::SpecVersion(Arc::new(version))));
     }
@@ -569,7 +569,7 @@ fn plan_with_unschedulable_task(planner: &mut Planner, state: &mut State) -> (Pl
 
 /// Creates a service, and returns the objects that the planner must then revisit.
 fn create(state: &mut State, number: u64, spec: ServiceSpec) -> ObjectsToReplan {
-    let (row, version) = Service::create(ServiceId::from_bytes(id(number)), spec, Format::NEWEST);
+    let (row, version) = Service::create(ServiceId::from_bytes(id(number)), spec);
     let changes =
         vec![put(Object::Service(Arc::new(row))), put(Object::SpecVersion(Arc::new(version)))];
     let events = commit(state, state.clock.after(Duration::from_millis(1)), changes);

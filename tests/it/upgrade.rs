@@ -188,8 +188,7 @@ fn authorship_encoding_is_stable() {
     use swarm_domain::admission::VolumeHostPathLimit;
     let id = ServiceId::from_bytes([2; 16]);
     let spec = swarm_domain::ServiceSpec::default();
-    let (mut service, mut version) =
-        swarm_domain::Service::create(id, spec, swarm_domain::Format::NEWEST);
+    let (mut service, mut version) = swarm_domain::Service::create(id, spec);
     version.volume_limits.insert("a".to_owned(), VolumeHostPathLimit::NoHostPaths);
     service.deployer_rules.push("deny a --to b".parse().unwrap());
     for (object, end) in [

@@ -56,8 +56,7 @@ fn retention_holds(before: &State, after: &State) {
         let has_failed =
             |it: &Task| it.status.state == TaskState::Failed && it.desired < TaskState::Remove;
         assert!(retained().count() <= 5 && retained().all(|it| has_failed(it)));
-        let is_exempt = !before.format().has(swarm_domain::Format::RETAINED_FAILURES)
-            || after.current_spec(service).unwrap().is_internal()
+        let is_exempt = after.current_spec(service).unwrap().is_internal()
             || before.service(service.id).is_none_or(|it| !it.slot_commands.is_empty());
         let counts = |it: &Task| {
             let is_recent = after.clock.since(it.status_time()).as_secs() < 7 * 24 * 3_600;

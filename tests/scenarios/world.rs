@@ -285,7 +285,7 @@ impl World {
     pub(crate) fn try_create_service(&mut self, mut spec: ServiceSpec) -> Result<(), Rejection> {
         self.name_networks(&mut spec);
         let id = self.fresh::<ServiceId>();
-        let (service, version) = Service::create(id, spec, self.state.format());
+        let (service, version) = Service::create(id, spec);
         let changes = vec![
             put(Object::SpecVersion(Arc::new(version)), Precondition::Absent),
             put(Object::Service(Arc::new(service)), Precondition::Absent),
@@ -303,7 +303,7 @@ impl World {
         self.name_networks(&mut spec);
         let service = Arc::clone(self.state.service_named(&spec.name).unwrap());
         let current = Arc::clone(self.state.current_spec(&service).unwrap());
-        self.put_service(service.with_spec(spec, &current, self.state.format()));
+        self.put_service(service.with_spec(spec, &current));
     }
 
     /// Rolls a service back as the API does; without a previous version nothing happens.
@@ -351,7 +351,7 @@ impl World {
             let current = Arc::clone(self.state.current_spec(&service).unwrap());
             let mut spec = ServiceSpec::clone(&current);
             spec.mode = spec.mode.scaled(spec.replicas().unwrap().saturating_sub(1)).unwrap();
-            let (fewer, version) = service.with_spec(spec, &current, self.state.format());
+            let (fewer, version) = service.with_spec(spec, &current);
             changes.push(put(Object::SpecVersion(Arc::new(version)), Precondition::Absent));
             next = fewer;
         }

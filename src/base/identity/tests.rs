@@ -32,7 +32,7 @@ fn cluster(number: u8) -> Cluster {
         volume_restores: Vec::new(),
         default_network: NetworkId::from_bytes([1; 16]),
         data_path_port: 4789,
-        format: swarm_domain::Format::FIRST,
+        format: swarm_domain::Format::OLDEST,
         autolock: swarm_domain::Autolock::default(),
         trust: swarm_domain::cluster::TrustBundle::default(),
     }

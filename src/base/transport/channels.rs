@@ -299,7 +299,7 @@ fn endpoint(class: TrafficClass) -> Endpoint {
     };
     // The window of one stream, and how many full windows the connection has room for.
     let (endpoint, window, streams) = match class {
-        // The session itself detects a manager that hangs (`echo`), unless that manager is of an earlier release.
+        // The session itself detects a manager that hangs (`echo`).
         TrafficClass::Session => {
             // A slice of assignments fits into one frame, and so takes one system call.
             (

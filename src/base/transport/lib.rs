@@ -55,7 +55,7 @@ pub use remote_api::{RemoteApiConnection, serve_clients};
 pub use renew::{CertificateRenewal, CertificateRenewalError, RenewalRequest, renew_once};
 use repoll_executor::ImmediateRepollExecutor;
 pub use request_stream::{
-    RequestQueue, RequestStream, ResponseStream, StreamingOrUnaryRpcClient, serve_requests,
+    RequestQueue, RequestStream, ResponseStream, StreamingRpcClient, serve_requests,
 };
 pub use slots::KeyedConnectionLimiter;
 pub use task_probe::{HttpProbeError, connect_tls_unverified, grpc_health, http_probe};

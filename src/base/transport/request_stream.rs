@@ -11,9 +11,6 @@
 //! pending response that its caller stopped waiting for. The next request opens a new stream, so a response is never
 //! matched to the wrong request. The server ends each stream after [`MAX_STREAM_AGE`], so that the client is authorized
 //! again. There is no other timeout: the caller sets its own.
-//!
-//! Other nodes may run a release without this stream; requests to them fall back to unary calls
-//! ([`StreamingOrUnaryRpcClient::call`]).
 
 use std::fmt;
 use std::pin::Pin;
@@ -23,26 +20,22 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::Stream;
 use futures::stream;
-use swarm_env::{Clock, Instant};
+use swarm_env::Clock;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Response, Status, Streaming};
+use tonic::{Response, Status, Streaming};
 
 /// How long the server keeps a request stream open. The limit forces a new authorization, because the client's
 /// certificate may have expired or its manager may have been demoted since the stream was opened.
 const MAX_STREAM_AGE: Duration = Duration::from_secs(60);
-/// How long unary gRPC calls are used for a node that does not support the streaming call. Streaming is then tried again,
-/// because the node may have been upgraded.
-const UNARY_FALLBACK_DURATION: Duration = Duration::from_secs(10);
-
 /// The requests that are sent over a stream.
 pub type RequestQueue<Q> = ReceiverStream<Q>;
 /// The responses that a handler returns for a stream of requests.
 pub type ResponseStream<A> = Pin<Box<dyn Stream<Item = Result<A, Status>> + Send>>;
 
-/// The two ways to send a request to another node: over a stream, or as a unary call.
+/// The streaming RPC that carries the requests to another node.
 #[async_trait]
-pub trait StreamingOrUnaryRpcClient: Send + Sync {
+pub trait StreamingRpcClient: Send + Sync {
     /// The type of requests. A request must be idempotent.
     type Request: Clone + Send + 'static;
     /// The type of responses.
@@ -53,25 +46,20 @@ pub trait StreamingOrUnaryRpcClient: Send + Sync {
         &self,
         requests: RequestQueue<Self::Request>,
     ) -> Result<Response<Streaming<Self::Reply>>, Status>;
-
-    /// Sends one request as a unary call.
-    async fn call(&self, request: Self::Request) -> Result<Response<Self::Reply>, Status>;
 }
 
 /// The client side of a long-lived stream of requests and responses.
-pub struct RequestStream<W: StreamingOrUnaryRpcClient> {
+pub struct RequestStream<W: StreamingRpcClient> {
     calls: W,
-    clock: Arc<dyn Clock>,
     stream: Option<OpenRequestStream<W>>,
-    fallback_until: Instant,
 }
 
-struct OpenRequestStream<W: StreamingOrUnaryRpcClient> {
+struct OpenRequestStream<W: StreamingRpcClient> {
     requests: mpsc::Sender<W::Request>,
     responses: Streaming<W::Reply>,
 }
 
-impl<W: StreamingOrUnaryRpcClient> fmt::Debug for RequestStream<W> {
+impl<W: StreamingRpcClient> fmt::Debug for RequestStream<W> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RequestStream")
             .field("is_open", &self.stream.is_some())
@@ -79,13 +67,13 @@ impl<W: StreamingOrUnaryRpcClient> fmt::Debug for RequestStream<W> {
     }
 }
 
-impl<W: StreamingOrUnaryRpcClient> RequestStream<W> {
+impl<W: StreamingRpcClient> RequestStream<W> {
     /// Creates a stream that is opened with the first request.
-    pub fn new(calls: W, clock: Arc<dyn Clock>) -> Self {
-        Self { calls, clock, stream: None, fallback_until: Instant::default() }
+    pub fn new(calls: W) -> Self {
+        Self { calls, stream: None }
     }
 
-    /// Returns the gRPC client through which the request stream is opened and unary calls are made.
+    /// Returns the gRPC client through which the request stream is opened.
     pub const fn calls(&self) -> &W {
         &self.calls
     }
@@ -102,24 +90,10 @@ impl<W: StreamingOrUnaryRpcClient> RequestStream<W> {
             self.stream = Some(open);
             return Ok(reply);
         }
-        if self.clock.instant() < self.fallback_until {
-            return self.calls.call(request).await.map(Response::into_inner);
-        }
         // The channel has room for one request, so sending the first one cannot fail.
         let (requests, receiver) = mpsc::channel(1);
-        requests.try_send(request.clone()).map_err(|error| Status::internal(error.to_string()))?;
-        let responses = match self.calls.open(ReceiverStream::new(receiver)).await {
-            Ok(response) => response.into_inner(),
-            // An older release refuses the stream as an unknown method, by either of these codes.
-            Err(status)
-                if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
-            {
-                let reply = self.calls.call(request).await?;
-                self.fallback_until = self.clock.instant().after(UNARY_FALLBACK_DURATION);
-                return Ok(reply.into_inner());
-            }
-            Err(status) => return Err(status),
-        };
+        requests.try_send(request).map_err(|error| Status::internal(error.to_string()))?;
+        let responses = self.calls.open(ReceiverStream::new(receiver)).await?.into_inner();
         let mut open = OpenRequestStream { requests, responses };
         let reply = open.responses.message().await?;
         let reply =
@@ -129,7 +103,7 @@ impl<W: StreamingOrUnaryRpcClient> RequestStream<W> {
     }
 }
 
-impl<W: StreamingOrUnaryRpcClient> OpenRequestStream<W> {
+impl<W: StreamingRpcClient> OpenRequestStream<W> {
     /// Sends a request on the open stream and returns the response. Returns `None` if the stream has ended or broken;
     /// opening the next stream will show the reason.
     async fn send(&mut self, request: W::Request) -> Option<W::Reply> {

@@ -210,7 +210,7 @@ fn new_cluster(number: u8, now: Timestamp) -> Cluster {
         volume_restores: Vec::new(),
         default_network: NetworkId::from_bytes([1; 16]),
         data_path_port: 4789,
-        format: swarm_domain::Format::FIRST,
+        format: swarm_domain::Format::OLDEST,
         autolock: swarm_domain::Autolock::default(),
         trust: swarm_domain::cluster::TrustBundle::default(),
     }

@@ -438,7 +438,10 @@ mod tests {
             "Endpoints": {"docker": {"Host": "tcp://a:2376"}},
         });
         write("contexts/meta/1f/meta.json", &meta.to_string());
-        write("contexts/tls/1f/docker/ca.pem", include_str!("../../managers/api/tests/next-root.pem"));
+        write(
+            "contexts/tls/1f/docker/ca.pem",
+            include_str!("../../managers/api/tests/next-root.pem"),
+        );
         write(
             "config.json",
             r#"{"currentContext": "prod", "HttpHeaders": {"Authorization": "x"}}"#,

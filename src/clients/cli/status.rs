@@ -157,6 +157,9 @@ fn push_unconverged_services(cluster: &ClusterStatus, lines: &mut Vec<String>) {
 /// managers that block the upgrade.
 fn format_upgrade_line(upgrade: &FormatUpgradeStatus) -> String {
     let FormatUpgradeStatus { used, known, waits_for } = upgrade;
+    if let Err(skipped) = Format(*used).check_supported() {
+        return format!("version:  {} in use, but {skipped}", Format(*used).version());
+    }
     let [used, known] = [used, known].map(|it| Format(*it).version());
     let begin = format!("version:  {used} in use, upgrade to {known} pending:");
     match waits_for.as_deref() {

@@ -33,7 +33,6 @@ pub use self::archive::ImageArchive;
 pub(crate) use self::directory_image::DirectoryImage;
 use self::extract::BlobExtractor;
 use swarm_api_types::cluster_images::{BlobLookupRequest, CommitImageRequest};
-use swarm_domain::Format;
 use swarm_domain::cluster_image::{
     BlobDescriptor, ClusterImageReference, ContentDigest, ImageContent, ImageLayer, ImagePlatform,
     ImageRepository, PlatformImage,
@@ -126,19 +125,6 @@ impl AvailableBlobs {
             layers: layers.collect::<Option<_>>()?,
         })
     }
-}
-
-/// Checks that the cluster can store images, so that a command can fail before it builds or reads any.
-///
-/// # Errors
-/// Fails if the daemon is unreachable or the cluster's data format is too old.
-pub async fn check_cluster_stores_images(client: &Client) -> anyhow::Result<()> {
-    anyhow::ensure!(
-        client.cluster_format().await?.is_none_or(|format| format.has(Format::CLUSTER_IMAGES)),
-        "this cluster's release cannot store images: upgrade all nodes and wait ten minutes, or \
-         push the image to a registry and name it in `image`"
-    );
-    Ok(())
 }
 
 /// Stores images in the cluster, and returns their references with digests, in the same order. All repositories must belong

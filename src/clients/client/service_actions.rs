@@ -13,17 +13,6 @@ pub async fn scale(client: &Client, name: &str, count: u64) -> anyhow::Result<Aw
     let mut spec = service.spec.clone();
     spec.set_replicas(count).map_err(anyhow::Error::msg)?;
     let updated = client.update_service(&service, &spec, ServiceUpdateOptions::default()).await?;
-    // A manager of an earlier release accepts counts that its autoscaler does not keep.
-    if let Some(policy) =
-        service.autoscale.as_ref().filter(|_| service.spec.managed_canary_of().is_none())
-    {
-        policy.check_manual_count(name, count).map_err(anyhow::Error::msg)?;
-        let now = client.inspect_service(&service.id).await?.spec.replicas().unwrap_or(count);
-        anyhow::ensure!(
-            now == count || Some(now) != service.spec.replicas(),
-            "autoscaling keeps {now} replicas: change its limits, or turn it off"
-        );
-    }
     Ok(AwaitedVersion::updated(&service, &updated, AwaitedServiceChange::Update))
 }
 

@@ -4,11 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context as _, bail};
 use ipnet::IpNet;
-use swarm_api_types::status::StatusResponse;
 use swarm_client::Client;
 use swarm_client::filters::FilterArgs;
 use swarm_client::reply::{ApiCluster, ApiNode};
-use swarm_domain::Format;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::Role;
 
@@ -28,7 +26,6 @@ pub(crate) struct ExistingCluster {
     /// The addresses of the reachable managers; never empty.
     pub(crate) managers: Vec<SocketAddr>,
     pub(crate) data_path_port: u16,
-    format: Format,
     /// The subnets of the overlay networks, each with the network's name.
     subnets: Vec<(String, IpNet)>,
 }
@@ -57,8 +54,7 @@ impl ExistingCluster {
         }
         let info =
             client.system_info().await?.swarm.cluster.context("the daemon is not a manager")?;
-        let status: StatusResponse = serde_json::from_slice(&client.status_raw().await?)?;
-        let format = Format::reported(status.raft.map_or(0, |it| it.format));
+        client.check_cluster_version().await?;
         let mut subnets = Vec::new();
         for network in client
             .list_networks(&FilterArgs::default())
@@ -75,7 +71,6 @@ impl ExistingCluster {
             nodes,
             managers,
             data_path_port: u16::try_from(info.data_path_port)?,
-            format,
             subnets,
         })
     }
@@ -104,13 +99,6 @@ impl ExistingCluster {
         }
     }
 
-    /// Returns why no node of the cluster can be behind one-to-one NAT yet, if that is so.
-    pub(crate) fn one_to_one_nat_obstacle(&self) -> Option<String> {
-        (!self.format.has(Format::ONE_TO_ONE_NAT)).then(|| {
-            format!("one-to-one NAT needs cluster version {}, and the swarm has {}: run `swarm upgrade` first", Format::ONE_TO_ONE_NAT.version(), self.format.version())
-        })
-    }
-
     /// Returns why a host cannot use an address in this cluster.
     pub(crate) fn address_obstacles(
         &self,
@@ -123,6 +111,6 @@ impl ExistingCluster {
                  network, or create the swarm with another --default-addr-pool"
             )
         });
-        overlap.into_iter().chain(address.local.and_then(|_| self.one_to_one_nat_obstacle()))
+        overlap.into_iter()
     }
 }

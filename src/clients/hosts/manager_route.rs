@@ -87,11 +87,8 @@ pub(crate) async fn find(
     let is_alone = existing.nodes.iter().all(|it| {
         it.id == node.id || it.manager_status.is_none() && not_ready_reason(it).is_some()
     });
-    let is_translated = host.is_some_and(|it| !it.facts.network.has_address(to.ip()));
     let obstacle = if outside_probes.iter().any(|it| it.has_failed) {
         closed(&format!("{from}, and not all hosts can at {to}"))
-    } else if let Some(obstacle) = existing.one_to_one_nat_obstacle().filter(|_| is_translated) {
-        obstacle
     } else if is_alone {
         let encrypts = is_public(to.ip()) && existing.cluster.spec.encrypt_networks.is_none();
         let manager_move = Some(ManagerMove { node: node.id.clone(), from, to, encrypts });

@@ -12,9 +12,9 @@ use swarm_client::reply::ApiNode;
 use swarm_client::{Client, combine_failures};
 use swarm_console::command_context::{CommandContext, OutputStreams};
 use swarm_console::os;
-use swarm_domain::Nanos;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::connectivity::abbreviated_list;
+use swarm_domain::{Format, Nanos};
 use swarm_values::UsageError;
 
 use super::facts::{DaemonSupervisor, ProgramOrigin};
@@ -220,6 +220,11 @@ fn note_packaged_nodes(
 /// Returns the obstacles of the cluster as a whole, and warns about its other problems.
 async fn check_cluster(ctx: &mut CommandContext) -> anyhow::Result<Vec<String>> {
     let status: StatusResponse = serde_json::from_slice(&ctx.client.status_raw().await?)?;
+    if let Some(format) = status.raft.as_ref().map(|it| Format::reported(it.format))
+        && let Err(skipped) = format.check_supported()
+    {
+        bail!("the cluster version is {}, so nothing was changed: {skipped}", format.version());
+    }
     if let Some(reason) = quorum_obstacle(&status) {
         return Ok(vec![reason]);
     }

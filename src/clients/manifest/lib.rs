@@ -55,6 +55,7 @@ pub use relative_path::{RelativeMount, RelativePath};
 pub use source_files::source_files;
 pub(crate) use tree::YamlNode;
 
+use swarm_domain::ServiceSpec;
 use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::labels::ROUTE_CANARY;
@@ -62,7 +63,6 @@ use swarm_domain::route::RouteTable;
 use swarm_domain::service::autoscale::Autoscale;
 use swarm_domain::stack::DeployFile;
 use swarm_domain::stack::variables::StoredVariables;
-use swarm_domain::{Format, ServiceSpec};
 use swarm_values::files::SecretOrConfigRef;
 
 /// The label with the stack's name on all objects of the stack.
@@ -307,7 +307,7 @@ fn check_dependencies(services: &BTreeMap<String, StackService>, log: &Diagnosti
                 let message = format!("services.{name}.depends_on: there is no service `{other}`");
                 log.error(dependency.position, message);
             }
-            let is_cron_job = |it: &StackService| it.spec.runs_by_clock(Format::NEWEST);
+            let is_cron_job = |it: &StackService| it.spec.has_schedule();
             if dependency.is_awaited() && services.get(other).is_some_and(is_cron_job) {
                 let message = format!(
                     "services.{name}.depends_on: `{other}` is a cron job, whose runs a deployment \

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::Cluster;
 use swarm_domain::access::audit::AuditLimits;
 use swarm_domain::access::{
     AccessKey, AccessSpec, Account, ClaimGrant, Entitlement, IdentityProvider, KeyKind,
@@ -13,13 +14,12 @@ use swarm_domain::cluster::{CertificateAuthority, ClusterSpec};
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::Sensitive;
 use swarm_domain::text::{base64, hex};
-use swarm_domain::{Cluster, Format};
 use swarm_env::crypto;
 use swarm_state::{Change, Object, Precondition, State};
 
 use super::error::Error;
 use super::node_control::ClientCertificate;
-use super::{App, ChangeOrigin, RequestStateSnapshot, formats};
+use super::{App, ChangeOrigin, RequestStateSnapshot};
 
 /// The prefix of every API token, by which people and secret scanners recognise one.
 const TOKEN_PREFIX: &str = "swt_";
@@ -45,17 +45,9 @@ async fn change(
     edit: impl Fn(&mut AccessSpec) -> Result<(), String> + Send + Sync,
 ) -> Result<(), Error> {
     let decide = |read: &RequestStateSnapshot| {
-        // A manager of an older release would let Docker clients drop the fields that they do not know.
-        formats::require_format(&read.view, Format::ACCESS, "accounts")?;
         let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
         let mut access = access(&read.view);
         edit(&mut access).map_err(Error::invalid)?;
-        if has_exec_grant(&access) {
-            formats::require_format(&read.view, Format::EXEC_GRANTS, "grants with --exec")?;
-        }
-        if access.providers.iter().any(|provider| !provider.scopes.is_empty()) {
-            formats::require_format(&read.view, Format::OIDC_SCOPES, "providers with --scopes")?;
-        }
         if cluster.spec.access.as_ref() == Some(&access) {
             return Ok(Vec::new());
         }

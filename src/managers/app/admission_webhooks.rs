@@ -13,10 +13,10 @@ pub use self::protocol::{
 pub(super) use self::review::{DryRunWebhookResults, SpecAdmission};
 use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
-use swarm_domain::{Cluster, Format, Service, ServiceId, ServiceSpec};
+use swarm_domain::{Cluster, Service, ServiceId, ServiceSpec};
 use swarm_state::{Change, Object, Precondition, State};
 
-use super::{App, ChangeOrigin, Error, RequestStateSnapshot, formats, spec_resolution};
+use super::{App, ChangeOrigin, Error, RequestStateSnapshot, spec_resolution};
 
 /// Returns the admission webhooks of the cluster, sorted by name.
 pub fn list(state: &State) -> &[AdmissionWebhook] {
@@ -26,7 +26,6 @@ pub fn list(state: &State) -> &[AdmissionWebhook] {
 /// Adds an admission webhook, or replaces the one with the same name.
 pub async fn set(app: &App, by: &ChangeOrigin, webhook: &AdmissionWebhook) -> Result<(), Error> {
     let decide = |read: &RequestStateSnapshot| {
-        formats::require_format(&read.view, Format::ADMISSION_WEBHOOKS, "admission webhooks")?;
         edit_cluster(&read.view, |spec| {
             spec.set_admission_webhook(webhook.clone()).map_err(Error::invalid)
         })
@@ -82,7 +81,7 @@ pub async fn preview_mutation(
         return Ok(Some(spec));
     }
     let id = service.map_or_else(|| ServiceId::from_bytes([0; 16]), |it| it.id);
-    let (_, version) = Service::create(id, resolved.clone(), view.format());
+    let (_, version) = Service::create(id, resolved.clone());
     let put =
         Change::Put { object: Object::SpecVersion(Arc::new(version)), expect: Precondition::Any };
     Ok(Some(if by.caller.authorize_changes(&view, &[put]).is_ok() { resolved } else { spec }))

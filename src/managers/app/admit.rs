@@ -3,7 +3,7 @@
 use swarm_domain::admission::{AllowedMountPaths, SpecPolicy};
 use swarm_domain::container::{PullOptions, RegistryAuth};
 use swarm_domain::text::shell;
-use swarm_domain::{Format, ServiceSpec, SpecVersion};
+use swarm_domain::{ServiceSpec, SpecVersion};
 use swarm_state::State;
 
 use super::error::{Error, GrpcStatusCode};
@@ -44,9 +44,7 @@ pub(super) fn admit(
         violations.iter().partition(|violation| violation.grant.is_none());
     let refused = if never.is_empty() { &grantable } else { &never };
     if refused.is_empty() {
-        // A manager of the previous release would drop the value.
-        let is_known = state.format().has(Format::LINKS);
-        return Ok(if is_known { policy.leads() } else { AllowedMountPaths::AsJudged });
+        return Ok(policy.leads());
     }
     let what = refused.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
     let mut text = format!("{what} by the policy of this swarm");

@@ -7,11 +7,11 @@ use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::cluster::alert::Alert;
 use swarm_domain::cluster::notification::{AlertChannel, AlertPayload};
 use swarm_health::notifications::test_notification;
-use swarm_state::{Change, Object, Precondition, State};
+use swarm_state::{Change, Object, Precondition};
 
 use super::{
-    App, ChangeOrigin, Error, RequestStateSnapshot, cluster, formats, lookup,
-    retry_write_conflicts, services,
+    App, ChangeOrigin, Error, RequestStateSnapshot, cluster, lookup, retry_write_conflicts,
+    services,
 };
 
 /// Adds an alert, or replaces the one with its name.
@@ -61,26 +61,17 @@ async fn edit(app: &App, by: &ChangeOrigin, edit: AlertsEdit<'_>) -> Result<(), 
         edit(&read, spec.alerts.get_or_insert_default())?;
         spec.restore_alert_addresses(&stored.spec);
         // The update would word these errors as Docker's RPC errors.
-        check_changed(&read.view, &spec, &stored.spec)?;
+        check_changed(&spec, &stored.spec)?;
         cluster::update(app, by, spec, stored.meta.spec_revision, &[]).await
     })
     .await
 }
 
 /// Checks the alerts of `spec` that differ from the stored ones.
-pub(super) fn check_changed(
-    state: &State,
-    spec: &ClusterSpec,
-    stored: &ClusterSpec,
-) -> Result<(), Error> {
+pub(super) fn check_changed(spec: &ClusterSpec, stored: &ClusterSpec) -> Result<(), Error> {
     for alert in spec.alerts.iter().flatten().filter(|it| stored.alert_named(&it.name) != Some(it))
     {
         alert.check_new().map_err(Error::invalid)?;
-        formats::require_format(
-            state,
-            alert.required_format(),
-            "alerts without a condition, or with such an address,",
-        )?;
     }
     Ok(())
 }

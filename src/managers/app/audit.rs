@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use swarm_domain::Format;
 use swarm_domain::access::audit::{AuditEvent, CallingContainer};
 use swarm_env::Instant;
 use swarm_state::{Change, View};
@@ -161,9 +160,6 @@ impl App {
         actor: &AuditActor,
         changes: &[Change],
     ) -> Vec<Change> {
-        if !view.format().has(Format::AUDIT) {
-            return Vec::new();
-        }
         actor.mark_recorded();
         self.records_of_events(view, actor, view.audit_events(changes))
     }
@@ -220,9 +216,6 @@ impl App {
             return actor.send_to_manager(AuditEvent { result: result.to_owned(), ..event });
         };
         let view = store.view();
-        if !view.format().has(Format::AUDIT) {
-            return;
-        }
         let event = self.complete_event(&view, actor, event, result);
         let (app, at) = (self.clone(), self.env.clock.now());
         self.scope.spawn("audit", async move {
@@ -265,10 +258,8 @@ impl App {
         }
         let store = self.store()?;
         let view = store.view();
-        if view.format().has(Format::AUDIT) {
-            let text = self.complete_event(&view, actor, event, "begun").to_text();
-            store.propose(None, vec![Change::Note { text }], WRITE_TIMEOUT).await?;
-        }
+        let text = self.complete_event(&view, actor, event, "begun").to_text();
+        store.propose(None, vec![Change::Note { text }], WRITE_TIMEOUT).await?;
         Ok(())
     }
 

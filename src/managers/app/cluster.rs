@@ -7,7 +7,7 @@ use swarm_domain::certificate::AcmeSpec;
 use swarm_domain::cluster::unlock::UnlockKeyRotation;
 use swarm_domain::cluster::{ClusterSpec, TrustBundle};
 use swarm_domain::node::Availability;
-use swarm_domain::{Cluster, Format, NodeId, Revision, SpecPolicy, UnlockKey};
+use swarm_domain::{Cluster, NodeId, Revision, SpecPolicy, UnlockKey};
 use swarm_state::{Change, Object, Precondition, View};
 
 use super::error::{Error, GrpcStatusCode};
@@ -57,10 +57,9 @@ async fn update_existing_cluster(
         let mut changes = Vec::new();
         let mut put = |object, expect| changes.push(Change::Put { object, expect });
         let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
-        let mut spec = merge_specs(&cluster.spec, given);
-        spec.dispatcher.is_explicit &= cluster.format.has(Format::EXPLICIT_HEARTBEAT);
+        let spec = merge_specs(&cluster.spec, given);
         if spec != cluster.spec {
-            check_spec(cluster, &spec)?;
+            spec.validate().map_err(invalid_argument)?;
             let encryption = &spec.encryption_config;
             let autolock =
                 cluster.autolock.with_spec(encryption, UnlockKeyRotation::Keep, fresh.clone());
@@ -192,27 +191,12 @@ pub async fn update(
     check_name(&spec)?;
     "default".clone_into(&mut spec.name);
     let (period, nodes) = (spec.dispatcher.heartbeat_period, read.view.nodes.len());
-    spec.dispatcher =
-        cluster.spec.dispatcher.updated(period, nodes, cluster.format).map_err(invalid_argument)?;
-    check_spec(cluster, &spec)?;
-    super::alerts::check_changed(&read.view, &spec, &cluster.spec)?;
+    spec.dispatcher = cluster.spec.dispatcher.updated(period, nodes).map_err(invalid_argument)?;
+    spec.validate().map_err(invalid_argument)?;
+    super::alerts::check_changed(&spec, &cluster.spec)?;
     super::cluster_volumes::check_fencing_plugins(&read.view, &spec, &cluster.spec)?;
     if spec.ingress_nodes() != cluster.spec.ingress_nodes() {
         check_ingress_nodes(&read.view, &spec)?;
-    }
-    if spec.mounts_node_socket() && !cluster.spec.mounts_node_socket() {
-        super::formats::require_format(
-            &read.view,
-            Format::NODE_SOCKET,
-            "mounts of the node's socket",
-        )?;
-    }
-    if spec.guard_own_host == Some(false) {
-        super::formats::require_format(
-            &read.view,
-            Format::OPEN_OWN_HOST,
-            "open ports of the own host",
-        )?;
     }
     if spec.acme != cluster.spec.acme {
         check_acme_secrets(&read.view, &spec)?;
@@ -251,7 +235,6 @@ fn keep_read_only_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
 
 /// Checks that some node would still serve published ports and routes.
 fn check_ingress_nodes(view: &View, spec: &ClusterSpec) -> Result<(), Error> {
-    super::formats::require_format(view, Format::INGRESS_NODES, "ingress constraints")?;
     let ingress = spec.ingress_nodes();
     if view.nodes.values().any(|node| ingress.contains(node)) {
         return Ok(());
@@ -276,60 +259,12 @@ fn check_acme_secrets(view: &View, spec: &ClusterSpec) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks that the cluster's settings can be changed to `spec`.
-pub fn check_spec(cluster: &Cluster, spec: &ClusterSpec) -> Result<(), Error> {
-    // An older manager would store the policy without enforcing it.
-    if spec.policy != cluster.spec.policy && !cluster.format.has(Format::POLICY) {
-        let text = "the policy cannot be changed until every manager runs a release that enforces it: \
-             upgrade the other managers, then wait ten minutes";
-        return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
-    }
-    let names_devices = spec.policy.as_ref().is_some_and(|policy| policy.devices.is_some());
-    if names_devices && !cluster.format.has(Format::DEVICES) {
-        let text = "devices cannot be allowed until every manager runs a release that supports them: \
-             upgrade the other managers, then wait ten minutes";
-        return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
-    }
-    let mut devices = spec.policy.iter().flat_map(|policy| policy.devices.iter().flatten());
-    if devices.any(|it| !it.starts_with('/')) && !cluster.format.has(Format::DEVICE_ASSIGNMENTS) {
-        let text = "kinds of devices cannot be allowed until every manager runs a release that assigns devices: \
-             upgrade the other managers, then wait ten minutes";
-        return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
-    }
-    if spec.alerts != cluster.spec.alerts && !cluster.format.has(Format::ALERTS) {
-        let text = "alerts cannot be configured until every manager runs a release that supports them: \
-             upgrade the other managers, then wait ten minutes";
-        return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
-    }
-    let is_enforced = cluster.format.has(Format::STACK_LIMITS)
-        && spec.stacks.iter().flatten().all(|it| cluster.format.has(it.minimum_format()));
-    if spec.stacks != cluster.spec.stacks && !is_enforced {
-        let text = "stacks cannot be limited until every manager runs a release that enforces the limits: \
-             upgrade the other managers, then wait ten minutes";
-        return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
-    }
-    spec.validate().map_err(invalid_argument)
-}
-
-fn invalid_argument(text: impl std::fmt::Display) -> Error {
+pub(super) fn invalid_argument(text: impl std::fmt::Display) -> Error {
     Error::control(GrpcStatusCode::InvalidArgument, text)
-}
-
-/// Checks that all managers support rotation of the root certificate.
-pub fn check_rotation_support(cluster: &Cluster) -> Result<(), Error> {
-    if cluster.format.has(Format::ROTATION) {
-        return Ok(());
-    }
-    Err(Error::control(
-        GrpcStatusCode::FailedPrecondition,
-        "the root certificate cannot be rotated yet: every manager must run a release that \
-         supports rotation; upgrade the others (`swarm node ls`), or demote them",
-    ))
 }
 
 /// Starts the rotation to a new root certificate; a rotation under way is replaced.
 fn start_root_rotation(app: &App, cluster: &Cluster) -> Result<TrustBundle, Error> {
-    check_rotation_support(cluster)?;
     let rotation = Some(app.control.next_root(cluster)?);
     Ok(TrustBundle { generation: cluster.trust.generation + 1, rotation })
 }

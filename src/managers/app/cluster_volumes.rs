@@ -14,11 +14,10 @@ use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability, 
 use swarm_domain::cluster_volume::{ClusterVolume, ClusterVolumeStatus, plugin_name};
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::masking::HIDDEN;
-use swarm_domain::{ClusterVolumeId, Format, Meta, Node, Revision};
+use swarm_domain::{ClusterVolumeId, Meta, Node, Revision};
 use swarm_state::cluster_volumes::fencing::wait_for_removed_node;
 use swarm_state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
 
-use super::formats::require_format;
 use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, imported_ids, lookup};
 
 /// How long a request waits for a plugin to delete a volume or a snapshot.
@@ -88,7 +87,6 @@ pub async fn create(app: &App, by: &ChangeOrigin, spec: &ClusterVolumeSpec) -> R
     let id = imported_ids::chosen_or(app, by, ObjectKey::ClusterVolume, id).await?;
     let decide = |read: &RequestStateSnapshot| {
         let state = &read.view;
-        require_format(state, Format::CLUSTER_VOLUMES, "cluster volumes")?;
         let spec = complete(state, &by.caller, spec.clone())?;
         if find_identical(state, &by.caller, &spec)?.is_some() {
             return Ok(Vec::new());
@@ -209,7 +207,6 @@ pub(super) fn check_fencing_plugins(
     if new.fencing_csi_plugins == old.fencing_csi_plugins {
         return Ok(());
     }
-    require_format(state, Format::CSI_FENCING, "declarations that a CSI plugin fences")?;
     let is_new = |name: &&String| !old.fencing_csi_plugins.iter().any(|it| it.contains(*name));
     let mut added = new.fencing_csi_plugins.iter().flatten().filter(is_new);
     if let Some(name) = added.find(|it| state.csi_plugin_cannot_detach(it)) {
@@ -337,23 +334,4 @@ async fn wait_for_removal(
     };
     let problem = view.cluster_volume_problems(volume).into_iter().next();
     Ok(Some(problem.unwrap_or_else(|| "a task or the plugin has not finished".to_owned())))
-}
-
-#[cfg(test)]
-mod tests {
-    use swarm_domain::Cluster;
-    use swarm_state::fixtures;
-
-    use super::*;
-
-    #[test]
-    fn fencing_cannot_be_declared_at_format_5() {
-        let (mut state, old) = (State::default(), ClusterSpec::default());
-        let cluster = Cluster { format: Format(5), ..fixtures::cluster() };
-        fixtures::commit(&mut state, vec![fixtures::create(cluster)]).0.unwrap();
-        let new = ClusterSpec { fencing_csi_plugins: Some(["ebs".into()].into()), ..old.clone() };
-        let error = check_fencing_plugins(&state, &new, &old).unwrap_err();
-        assert!(error.message.contains("upgrade all managers"), "{error}");
-        assert!(check_fencing_plugins(&state, &old, &old).is_ok());
-    }
 }

@@ -9,12 +9,11 @@ use swarm_domain::access::Permission;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::container::registry::{display_name, registry_of};
-use swarm_domain::{Format, ServiceId, ServiceSpec, SpecVersion};
+use swarm_domain::{ServiceId, ServiceSpec, SpecVersion};
 use swarm_state::{Change, Object, Precondition, State};
 
 use super::admit::set_registry_auth;
 use super::error::{Error, ErrorKind};
-use super::formats::require_format;
 use super::{App, Caller, ChangeOrigin, git_sources};
 
 /// Replaces the credentials for a registry. Returns the names of the services that use them.
@@ -26,7 +25,6 @@ pub async fn renew(
 ) -> Result<Vec<String>, Error> {
     caller.authorize(Permission::Admin)?;
     let view = app.read_to_change().await?.view;
-    require_format(&view, Format::CREDENTIALS, "new registry credentials for running services")?;
     // Each change is a separate proposal, so the client's idempotency key cannot be used.
     let (mut names, own) = (Vec::new(), ChangeOrigin::daemon());
     for service in view.user_services() {

@@ -4,24 +4,21 @@ use std::sync::Arc;
 
 use swarm_domain::certificate::CertificateProgress;
 use swarm_domain::route::dashboard::parse_host;
-use swarm_domain::{Cluster, Format, Timestamp};
+use swarm_domain::{Cluster, Timestamp};
 use swarm_state::{Change, Object, Precondition, State};
 
 use super::error::{Error, GrpcStatusCode};
-use super::formats::require_format;
 use super::route_pauses::wait_for_nodes;
 use super::{App, ChangeOrigin, RequestStateSnapshot};
 
 /// Publishes the dashboard at a host name, in place of an earlier one. Returns when all nodes that are up have the route.
 pub async fn publish(app: &App, by: &ChangeOrigin, host: &str) -> Result<(), Error> {
     let host = parse_host(host).map_err(|text| Error::invalid(format!("invalid Host: {text}")))?;
-    let decide = |read: &RequestStateSnapshot| {
-        require_format(&read.view, Format::DASHBOARD_ROUTE, "host names for the dashboard")?;
-        match obstacle(&read.view, &host, app.env.clock.now()) {
+    let decide =
+        |read: &RequestStateSnapshot| match obstacle(&read.view, &host, app.env.clock.now()) {
             Some(text) => Err(Error::control(GrpcStatusCode::FailedPrecondition, text)),
             None => set_host(&read.view, Some(&host)),
-        }
-    };
+        };
     app.change(by, decide).await?;
     let view = app.read_to_change().await?.view;
     wait_for_nodes(app, &view, &format!("the dashboard is published at {host}")).await

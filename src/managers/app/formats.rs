@@ -5,15 +5,6 @@ use swarm_state::State;
 
 use super::error::{Error, GrpcStatusCode};
 
-/// Rejects a feature that needs the data format version [`Format::NETWORKS`] while the cluster has a manager of an older
-/// release, because that manager would drop the feature from the state or not enforce it.
-///
-/// # Errors
-/// Fails while a manager of an older release is in the cluster, and for a short time after its upgrade.
-pub(crate) fn require_networks_format(state: &State, what: &str) -> Result<(), Error> {
-    require_format(state, Format::NETWORKS, what)
-}
-
 /// Rejects a feature until the cluster's data format version includes `feature`, that is, until all managers support it.
 ///
 /// # Errors

@@ -18,7 +18,6 @@ use swarm_env::crypto;
 use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
 use super::admission_webhooks::edit_cluster;
-use super::formats::require_format;
 use super::{App, Caller, ChangeOrigin, Error};
 
 /// Whether a requested check deploys a commit that was tried before.
@@ -61,10 +60,6 @@ pub async fn follow(
         let own = old.filter(|it| by.caller.is_admin() || owner.is_some() && it.owner == owner);
         let spec = with_hidden_values(spec.clone(), own.map(|it| &it.spec))?;
         spec.check().map_err(Error::invalid)?;
-        require_format(view, Format::GIT_SOURCES, "deployments from git")?;
-        if !spec.registry_auth.is_empty() {
-            require_format(view, Format::STACK_PERMISSIONS, "registry credentials of git sources")?;
-        }
         if let Some(name) = spec.credentials.as_ref().filter(|it| view.secrets_named(it).is_none()) {
             return Err(Error::missing(job::missing_secret(name)));
         }
@@ -185,7 +180,6 @@ pub async fn allow(
     let mut check = 0;
     app.change(by, |read| {
         let view = &read.view;
-        require_format(view, Format::STACK_PERMISSIONS, "permissions for commits")?;
         let mut source = GitSource::clone(find(view, stack)?);
         require_active(view, &source)?;
         request_deploy(view, by, &mut source.status);

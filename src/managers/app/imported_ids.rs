@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use swarm_domain::id::InvalidId;
 use swarm_domain::node::Role;
-use swarm_domain::{ClusterId, Format, Node, NodeId};
-use swarm_state::{Change, Object, ObjectKey, Precondition, State};
+use swarm_domain::{ClusterId, Node, NodeId};
+use swarm_state::{Change, Object, ObjectKey, Precondition};
 
 use super::error::Error;
-use super::formats::require_format;
 use super::node_control::InitRequest;
 use super::{App, Caller, ChangeOrigin, RequestStateSnapshot};
 
@@ -27,7 +26,7 @@ where
 {
     let Some(text) = &by.import_id else { return Ok(generated) };
     let view = app.read_to_change().await?.view;
-    check_import(&by.caller, &view)?;
+    check_import(&by.caller)?;
     let id = parse("importId", text)?;
     if view.object(&key(id)).is_some() {
         return Err(Error::conflict(format!(
@@ -42,7 +41,7 @@ where
 pub async fn import_node(app: &App, by: &ChangeOrigin, text: &str) -> Result<String, Error> {
     let id: NodeId = parse("the node's ID", text)?;
     let decide = |read: &RequestStateSnapshot| {
-        check_import(&by.caller, &read.view)?;
+        check_import(&by.caller)?;
         match read.view.node(id) {
             Some(node) if node.awaits_host() => Ok(Vec::new()),
             Some(node) => Err(Error::conflict(format!(
@@ -76,20 +75,11 @@ pub(super) fn check_init(request: &InitRequest) -> Result<(), Error> {
     }
 }
 
-fn check_import(caller: &Caller, state: &State) -> Result<(), Error> {
+fn check_import(caller: &Caller) -> Result<(), Error> {
     if !caller.is_admin() {
         return Err(Error::forbidden("only an admin may choose an ID: omit it to get a new one"));
     }
-    require_format(state, Format::IMPORTED_IDS, "imported IDs")?;
-    let mut described = state.nodes.values().filter(|it| it.description.is_some());
-    let Some(node) = described.find(|it| !it.agent_supports(Format::IMPORTED_IDS)) else {
-        return Ok(());
-    };
-    Err(Error::conflict(format!(
-        "node {} cannot read imported IDs: upgrade it to version {} first",
-        node.title(),
-        Format::IMPORTED_IDS.version()
-    )))
+    Ok(())
 }
 
 fn parse<T: FromStr<Err = InvalidId> + Default + PartialEq>(

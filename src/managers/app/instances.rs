@@ -11,11 +11,10 @@ use swarm_domain::service::instance::{
     CheckAction, ExternalInstance, ExternalInstanceHealthCheck, ExternalInstanceIdAndUrl, IMAGE,
     MAX_INSTANCES, Registration,
 };
-use swarm_domain::{Format, Service, ServiceId, ServiceSpec, SpecVersion, Timestamp};
+use swarm_domain::{Service, ServiceId, ServiceSpec, SpecVersion, Timestamp};
 use swarm_state::{Change, Object, Precondition, State};
 
 use super::error::{Error, ErrorKind, GrpcStatusCode};
-use super::formats::{require_format, require_networks_format};
 use super::spec_resolution::resolve;
 use super::{App, ChangeOrigin, MAX_ATTEMPTS, RequestStateSnapshot, lookup, services};
 
@@ -78,7 +77,6 @@ fn admit(
     at: SocketAddrV4,
     check: Option<&ExternalInstanceHealthCheck>,
 ) -> Result<(), Error> {
-    require_networks_format(state, "services outside of the swarm")?;
     let inside = state.networks.values().find(|it| it.subnet.offset(*at.ip()).is_some());
     if let Some(network) = inside {
         let text = format!(
@@ -102,9 +100,6 @@ fn admit(
 /// Checks that the ID under which an instance of an external service is registered does not already identify another
 /// service or an instance of another service.
 fn admit_alias(state: &State, name: &str, alias: &ExternalInstanceIdAndUrl) -> Result<(), Error> {
-    if *alias != ExternalInstanceIdAndUrl::default() {
-        require_format(state, Format::INSTANCE_IDS, "the fields id and endpoint")?;
-    }
     let id = &alias.id;
     let owner = with_id(state, id)
         .map(|(service, _)| service)
@@ -132,7 +127,7 @@ fn creation_changes(
     id: ServiceId,
     first: ExternalInstance,
 ) -> Result<Vec<Change>, Error> {
-    let (service, version) = Service::external(id, first, read.view.format());
+    let (service, version) = Service::external(id, first);
     let mut spec = ServiceSpec::clone(&version.spec);
     spec.validate().map_err(|error| Error::invalid(error.to_string()))?;
     resolve(&read.view, &mut spec)?;

@@ -5,12 +5,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub use swarm_domain::network::VNI_OPTION as VNI;
 use swarm_domain::network::{DualStackSubnets, Subnet, Subnet6};
-use swarm_domain::{Format, Labels, Network, NetworkId};
+use swarm_domain::{Labels, Network, NetworkId};
 use swarm_state::State;
 use swarm_state::network::subnets::{VNIS, host};
 
 use super::error::{Error, GrpcStatusCode};
-use super::formats::require_format;
 
 /// The names of the engine's predefined networks.
 const PREDEFINED: [&str; 3] = ["bridge", "host", "none"];
@@ -260,11 +259,6 @@ impl NetworkCreateInput {
 
     /// Completes the validated network with a subnet and a VXLAN identifier that no other network in the cluster uses.
     pub(super) fn allocate(&self, state: &State) -> Result<Network, Error> {
-        if self.network.is_encrypted() && !state.format().has(Format::TUNNELS) {
-            let text = "a network cannot be encrypted until every manager runs a release that supports \
-                 it: upgrade the other managers, then wait ten minutes";
-            return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
-        }
         let subnet = match self.subnet {
             Some(subnet) => {
                 check_subnet(state, subnet)?;
@@ -279,7 +273,6 @@ impl NetworkCreateInput {
 
     /// Returns the IPv6 subnet of a network: the requested one, or a unique local subnet derived from the cluster ID.
     fn allocate_ipv6(&self, state: &State, ipv4: Subnet, vni: u32) -> Result<Subnet6, Error> {
-        require_format(state, Format::DUAL_NETWORKS, "networks with IPv6")?;
         let cluster = state.cluster.as_ref().map(|cluster| cluster.id).unwrap_or_default();
         let ipv6 = self.network.ipv6.unwrap_or_else(|| Subnet6::unique_local(cluster, vni));
         DualStackSubnets { ipv4, ipv6 }.check().or_else(refuse)?;

@@ -8,11 +8,11 @@ use swarm_domain::network::rule::{
     LABEL_RULES, MAX_RULES, NetworkRule, RulePeer, RuleVerdict, add_rules_to_labels,
     copy_rules_label,
 };
-use swarm_domain::{Format, Service, ServiceSpec};
+use swarm_domain::{Service, ServiceSpec};
 use swarm_state::{Change, Object, Precondition, State};
 
 use super::error::Error;
-use super::{App, ChangeOrigin, RequestStateSnapshot, formats, lookup};
+use super::{App, ChangeOrigin, RequestStateSnapshot, lookup};
 
 /// Adds a network policy rule to a service. An allow rule replaces the matching deny rule, and vice versa.
 pub async fn add(app: &App, by: &ChangeOrigin, text: &str, rule: NetworkRule) -> Result<(), Error> {
@@ -34,7 +34,6 @@ pub async fn add(app: &App, by: &ChangeOrigin, text: &str, rule: NetworkRule) ->
                  the service";
             return Err(Error::invalid(text));
         }
-        formats::require_format(&read.view, Format::NETWORK_RULES, "network policies")?;
         let is_opposite = |it: &NetworkRule| {
             (&it.from, &it.to, it.port) == (&rule.from, &rule.to, rule.port)
                 && it.verdict != rule.verdict
@@ -157,9 +156,6 @@ pub(super) fn keep_admin_rules_in_rollback(
     current: &ServiceSpec,
     spec: &mut ServiceSpec,
 ) {
-    if !state.format().has(Format::AUTHORSHIP) {
-        return;
-    }
     let had = current.label_rules();
     let (restored, revoked): (Vec<_>, Vec<_>) = spec
         .label_rules()

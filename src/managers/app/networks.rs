@@ -10,7 +10,7 @@ use swarm_state::{Change, IpAddressOwner, Object, ObjectKey, Precondition, State
 use super::error::{Error, ErrorKind, GrpcStatusCode};
 use super::network_request::{CreateNetworkRequest, VNI};
 use super::services::{self, REMOVAL_TIMEOUT};
-use super::{App, ChangeOrigin, RequestStateSnapshot, formats, imported_ids};
+use super::{App, ChangeOrigin, RequestStateSnapshot, imported_ids};
 
 /// The delay before a network is allocated again. Concurrent requests find the same free subnet, and only one of them gets it.
 const ALLOCATION_BACK_OFF: ExponentialBackoff =
@@ -44,7 +44,6 @@ pub async fn create(
     let mut back_off = ALLOCATION_BACK_OFF;
     loop {
         let read = app.read_to_change().await?;
-        formats::require_networks_format(&read.view, "user-defined networks")?;
         if read.view.networks.get(&id).is_some() {
             return Ok(id);
         }

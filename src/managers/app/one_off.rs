@@ -14,13 +14,13 @@ use swarm_domain::admission::VolumeHostPathLimit;
 use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::service::one_off::{OneOffCommand, OneOffTemplate};
 use swarm_domain::task::Slot;
-use swarm_domain::{Format, NodeId, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState};
+use swarm_domain::{NodeId, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState};
 use swarm_state::{Change, Object, Precondition, State, View};
 use tokio::sync::watch;
 
 use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
-use super::{App, ChangeOrigin, RequestStateSnapshot, admit, formats, lookup, services};
+use super::{App, ChangeOrigin, RequestStateSnapshot, admit, lookup, services};
 
 /// How long the end of a session waits for the removal of its task.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,7 +100,6 @@ fn build(
     let name = &original.name;
     let slot = resolve_slot(view, original, &current.spec, request.slot.as_deref())?;
     by.caller.authorize_account(|account| view.authorize_one_off(account, current, slot))?;
-    formats::require_format(view, Format::ONE_OFF_TASKS, "one-off tasks")?;
     if current.spec.is_internal() || !original.instances.is_empty() {
         let text = format!("{name} has no tasks to copy: choose a service from `swarm service ls`");
         return Err(Error::invalid(text));
@@ -117,7 +116,7 @@ fn build(
     admit::admit(view, &spec, None)?;
     super::runnable::check(view, &spec, None)?;
     let template = OneOffTemplate { service: name.clone(), slot };
-    let (service, version) = Service::create(id, spec, view.format());
+    let (service, version) = Service::create(id, spec);
     let rules = view.rules_for_one_off(original, &service.name);
     // Several sources may expand to one name. The limit of a deployer's mount comes last, so that it is the one kept.
     let mut limits: Vec<_> = current.volume_limits.iter().collect();

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swarm_domain::{Format, Service, ServiceId};
+use swarm_domain::{Service, ServiceId};
 use swarm_state::scheduling::rebalance::TaskMove;
 use swarm_state::{Change, Object, Precondition};
 
 use super::error::Error;
-use super::{App, ChangeOrigin, RequestStateSnapshot, formats};
+use super::{App, ChangeOrigin, RequestStateSnapshot};
 
 /// Starts rebalancing. Returns the planned task moves and the state snapshot from which they were computed.
 pub async fn start(
@@ -17,7 +17,6 @@ pub async fn start(
     by: &ChangeOrigin,
 ) -> Result<(RequestStateSnapshot, Vec<TaskMove>), Error> {
     let read = app.read_to_change().await?;
-    formats::require_format(&read.view, Format::SLOT_COMMANDS, "task moves")?;
     let moves = read.view.rebalancing_moves();
     app.change(by, |read| Ok(move_changes(read, &moves))).await?;
     Ok((read, moves))

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use swarm_domain::Revision;
 use swarm_domain::node::Reachability;
 use swarm_domain::route::pause::{HostPause, MAX_PAUSED_HOSTS, parse_host};
-use swarm_domain::{Format, Revision};
 use swarm_state::State;
 
-use super::formats::require_format;
 use super::{App, ChangeOrigin, Error, RequestStateSnapshot};
 
 /// How long the nodes may take to apply a change of routes.
@@ -25,9 +24,8 @@ pub async fn pause(
     pause.check().map_err(Error::invalid)?;
     let decide = |read: &RequestStateSnapshot| {
         let state = &read.view;
-        require_format(state, Format::PAUSED_HOSTS, "paused host names")?;
         let own = own_stacks(state, by, &host)?;
-        check_agents(state)?;
+
         let mut changes = Vec::new();
         for name in own {
             let mut stack = state.stack_or_new(name);
@@ -136,18 +134,4 @@ fn own_stacks<'a>(
         )));
     }
     Ok(stacks)
-}
-
-/// Refuses a pause that the reverse proxy of an older node would ignore.
-fn check_agents(state: &State) -> Result<(), Error> {
-    let mut up = state.nodes.values().filter(|it| {
-        it.description.is_some() && it.status.reachability != Reachability::Unreachable
-    });
-    up.find(|it| !it.agent_supports(Format::PAUSED_HOSTS)).map_or(Ok(()), |node| {
-        Err(Error::conflict(format!(
-            "node {} would go on serving the site, so nothing was paused: upgrade it to version {} first",
-            node.title(),
-            Format::PAUSED_HOSTS.version()
-        )))
-    })
 }

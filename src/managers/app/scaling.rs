@@ -6,7 +6,7 @@ mod explicit;
 use std::sync::Arc;
 
 use swarm_domain::service::autoscale::Autoscale;
-use swarm_domain::{Format, Nanos, Service, ServiceSpec, SpecVersion};
+use swarm_domain::{Service, ServiceSpec, SpecVersion};
 use swarm_state::{Change, Object, Precondition};
 
 pub(crate) use self::explicit::put_scaled;
@@ -14,7 +14,7 @@ pub use self::explicit::update_or_scale;
 use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
 use super::slots::{self, ReplicaActionTargetKind, ReplicaSlotAction};
-use super::{App, ChangeOrigin, formats, instances, lookup, retry_write_conflicts, services};
+use super::{App, ChangeOrigin, instances, lookup, retry_write_conflicts, services};
 
 /// The label in which a stopped service keeps its previous replica count.
 const LABEL_STOPPED: &str = swarm_domain::labels::STOPPED;
@@ -24,14 +24,10 @@ pub async fn enable_autoscaling(
     app: &App,
     by: &ChangeOrigin,
     text: &str,
-    mut policy: Autoscale,
+    policy: Autoscale,
 ) -> Result<(), Error> {
     let read = app.read_to_change().await?;
-    if !read.view.format().has(Format::START_PERIOD) {
-        policy.start_period = Nanos(0);
-    }
     let service = lookup::service(&read.view, text)?;
-    formats::require_networks_format(&read.view, "autoscaled services")?;
     policy.check(&services::current_version(&read, service)?.spec).map_err(Error::invalid)?;
     instances::check_external_service_update(
         service,
@@ -86,7 +82,7 @@ pub async fn disable_autoscaling(
     if let Some(mode) = service.replicas(current).and_then(|count| spec.mode.scaled(count)) {
         spec.mode = mode;
     }
-    let (next, version) = service.with_spec(spec, current, read.view.format());
+    let (next, version) = service.with_spec(spec, current);
     let next = Service { autoscale: None, ..next };
     let version = SpecVersion { mount_scope: known.mount_scope, ..version };
     let changes = services::with_precondition(next, version, service.meta.spec_revision);

@@ -8,13 +8,12 @@ use swarm_domain::secret::set_value::SetValue;
 use swarm_domain::secret::{SecretOrConfigSpec, Sensitive};
 use swarm_domain::text::hex;
 use swarm_domain::validate::InvalidField;
-use swarm_domain::{Config, ConfigId, Format, Meta, Revision, Secret, SecretId};
+use swarm_domain::{Config, ConfigId, Meta, Revision, Secret, SecretId};
 use swarm_env::crypto::{check_site_key, constant_time_eq, digest};
-use swarm_raft::Store;
 use swarm_state::{Change, ObjectKey, Precondition, SecretOrConfig, SecretOrConfigConsumer, State};
 
 use super::error::{Error, GrpcStatusCode};
-use super::{App, Caller, ChangeOrigin, formats, imported_ids, lookup};
+use super::{App, Caller, ChangeOrigin, imported_ids, lookup};
 
 /// A request to create or update a secret or config. In an update, `data` may be absent.
 #[derive(Debug)]
@@ -29,17 +28,12 @@ impl SecretOrConfigRequest {
     /// Validates the request for a new secret or config and returns its spec and data.
     fn checked(
         self,
-        store: &Store,
         check_size: fn(usize) -> Result<(), InvalidField>,
     ) -> Result<(SecretOrConfigSpec, Vec<u8>), Error> {
         let data = self.data.unwrap_or_default();
         let checked = self.spec.validate().and_then(|()| check_size(data.len()));
         // Docker's error texts do not name the field.
         checked.map_err(|error| Error::control(GrpcStatusCode::InvalidArgument, error.reason))?;
-        // A manager of an older release would give tasks the unrendered template.
-        if self.spec.is_template() {
-            formats::require_networks_format(&store.view(), "templates in secrets and configs")?;
-        }
         Ok((self.spec, data))
     }
 
@@ -115,10 +109,9 @@ pub async fn create_secret(
     let store = app.store()?;
     let set_value = request.generate.then(SetValue::default);
     if request.generate {
-        formats::require_format(&store.view(), Format::SET_VALUES, "generated secrets")?;
         request.data = Some(random_value(app));
     }
-    let (spec, data) = request.checked(&store, SecretOrConfigSpec::validate_secret_size)?;
+    let (spec, data) = request.checked(SecretOrConfigSpec::validate_secret_size)?;
     check_certificate(&spec, &data)?;
     let id = SecretId::from_bytes(app.generate_id("secret", by, &store));
     let id = imported_ids::chosen_or(app, by, ObjectKey::Secret, id).await?;
@@ -247,7 +240,7 @@ pub async fn create_config(
     request: SecretOrConfigRequest,
 ) -> Result<ConfigId, Error> {
     let store = app.store()?;
-    let (spec, data) = request.checked(&store, SecretOrConfigSpec::validate_config_size)?;
+    let (spec, data) = request.checked(SecretOrConfigSpec::validate_config_size)?;
     let id = ConfigId::from_bytes(app.generate_id("config", by, &store));
     let id = imported_ids::chosen_or(app, by, ObjectKey::Config, id).await?;
     let config = Config {

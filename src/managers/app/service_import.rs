@@ -75,7 +75,7 @@ pub(super) fn import_service(
             let data_set =
                 data_sets.entry((node.id, claim.volume.clone())).or_insert(claim.data_set);
             let claim = VolumeClaim { data_set: *data_set, since: now, ..claim };
-            objects.push(Object::Claim(Arc::new(claim.in_format(state.format()))));
+            objects.push(Object::Claim(Arc::new(claim)));
         }
     }
     let put = |object| Change::Put { object, expect: Precondition::Absent };

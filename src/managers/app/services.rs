@@ -112,7 +112,7 @@ async fn admit_and_create(
     warnings.extend(spec.without_effect());
     warnings.extend(socket_mounts::warning(view, &spec));
     warnings.extend(ServiceCapacity::capacity_warning(view, id, &spec));
-    let (mut service, version) = Service::create(id, spec, view.format());
+    let (mut service, version) = Service::create(id, spec);
     let spec = Arc::clone(&version.spec);
     let imported = import
         .as_ref()
@@ -311,8 +311,7 @@ fn force_update_for_newer_build(
         == current.task_template.container_spec.image
         && spec.task_template.force_update == current.task_template.force_update;
     // Forcing the update of a cron job would start a run. Its next run uses the newer build anyway.
-    let is_cron_job =
-        service.is_cron_job(current, state.format()) || spec.runs_by_clock(state.format());
+    let is_cron_job = service.is_cron_job(current) || spec.has_schedule();
     if keeps
         && !is_cron_job
         && LocalImageIndex::for_service(state, service).has_newer_image(service)
@@ -421,7 +420,7 @@ pub(crate) fn with_new_spec(
         spec.mode.clone_from(&current.mode);
     }
     spec.task_template = spec.task_template.spelled_like(&current.task_template);
-    let (service, version) = service.with_spec(spec, current, read.view.format());
+    let (service, version) = service.with_spec(spec, current);
     Ok((service, SpecVersion { mount_scope, ..version }))
 }
 

@@ -8,12 +8,12 @@ use swarm_domain::secret::set_value::{SetValue, name_in_stack};
 use swarm_domain::secret::{
     SecretOrConfigKind, SecretOrConfigSpec, Sensitive, database_password, env_value,
 };
-use swarm_domain::{Config, ConfigId, Format, Meta, Secret, SecretId, ServiceSpec};
+use swarm_domain::{Config, ConfigId, Meta, Secret, SecretId, ServiceSpec};
 use swarm_env::crypto::digest;
 use swarm_state::{Change, Precondition, SecretOrConfig, State};
 
 use super::secrets_and_configs::check_certificate;
-use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, formats, services};
+use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, services};
 
 /// A value, with the name that the user has given for its secret or config.
 #[derive(Debug)]
@@ -61,7 +61,6 @@ impl NewValue {
         id: [u8; 16],
     ) -> Result<(Vec<Change>, SetValueOutcome), Error> {
         let (state, data) = (&read.view, self.data.expose());
-        formats::require_format(state, Format::SET_VALUES, "new values of secrets and configs")?;
         let first = self.first_version(state)?;
         let mut versions = state.secrets_or_configs(self.kind);
         versions.retain(|it| it.spec().version_family() == first.version_family());

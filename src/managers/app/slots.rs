@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use swarm_domain::service::slot_command::ReplicaCommandKind;
 use swarm_domain::task::Slot;
-use swarm_domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState};
+use swarm_domain::{Service, ServiceSpec, SpecVersion, Task, TaskState};
 use swarm_state::{Change, Object, Precondition, State};
 
 use super::error::{Error, ErrorKind, GrpcStatusCode};
-use super::{App, ChangeOrigin, RequestStateSnapshot, formats, lookup, services};
+use super::{App, ChangeOrigin, RequestStateSnapshot, lookup, services};
 
 /// The service, and optionally the slot and task, that a container reference resolves to.
 #[derive(Debug)]
@@ -97,7 +97,6 @@ fn changes(
 ) -> Result<Vec<Change>, Error> {
     let ResolvedContainerReference { service, slot: place, task } = find(&read.view, text)?;
     let slot = place.ok_or_else(|| Error::not_found("container", text))?;
-    formats::require_format(&read.view, Format::SLOT_COMMANDS, "actions on single containers")?;
     let is_live = task.is_some_and(|task| task.is_live());
     let has_ended = task.is_some_and(|task| task.status.state == TaskState::Complete);
     let is_stopped = service.is_stopped(slot);
@@ -177,7 +176,6 @@ fn pause_changes(
 ) -> Result<Vec<Change>, Error> {
     let paused = set_pause_state == PauseState::Paused;
     let ResolvedContainerReference { service, slot, .. } = find(&read.view, text)?;
-    formats::require_format(&read.view, Format::SLOT_COMMANDS, "actions on single containers")?;
     let runs = |task: &&Arc<Task>| task.is_live() && task.status.state == TaskState::Running;
     let tasks = read.view.tasks_of(service.id).filter(runs);
     let tasks: Vec<_> = tasks.filter(|it| slot.is_none_or(|slot| it.slot == slot)).collect();

@@ -1,11 +1,10 @@
 //! Keeps a service from getting more at Docker's socket than its API role, or the cluster's setting, gives it.
 
+use swarm_domain::ServiceSpec;
 use swarm_domain::access::swarm_api::{ENGINE, LABEL_API, SOCKET, SocketAccess};
-use swarm_domain::{Format, ServiceSpec};
 use swarm_state::State;
 
 use super::error::{Error, GrpcStatusCode};
-use super::formats::require_format;
 
 /// Gives a spec that mounts the engine's socket its role, if its label or the cluster's setting names one.
 pub(super) fn apply_role(state: &State, spec: &mut ServiceSpec) {
@@ -16,10 +15,6 @@ pub(super) fn apply_role(state: &State, spec: &mut ServiceSpec) {
 
 /// Refuses a spec with a role whose containers would reach an engine nevertheless.
 pub(super) fn check(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
-    if spec.mounts_role_socket() {
-        let what = "API roles for mounts of the socket in sidecars or at other paths";
-        require_format(state, Format::ROLE_MOUNTS, what)?;
-    }
     let text = warning(state, spec).filter(|_| spec.api_role().is_some());
     text.map_or(Ok(()), |text| Err(Error::control(GrpcStatusCode::InvalidArgument, text)))
 }

@@ -1,16 +1,15 @@
 //! Resolves a service spec against the cluster: referenced objects must exist, every manager must support the features used, and
 //! ports and routes must be valid.
 
+use swarm_domain::ServiceSpec;
 use swarm_domain::access::stack_of;
 use swarm_domain::route::check_route_labels;
 use swarm_domain::secret::env_value;
 use swarm_domain::secret::set_value::{missing_value_advice, name_in_file};
 use swarm_domain::validate::ENGINE_NETWORKS;
-use swarm_domain::{Format, ServiceSpec};
 use swarm_state::State;
 
 use super::error::{Error, GrpcStatusCode};
-use super::formats::{require_format, require_networks_format};
 use super::{App, lookup};
 
 /// Replaces the IDs of the Docker Engine's predefined networks in a service spec with the networks' names. This is needed
@@ -48,9 +47,6 @@ pub(super) async fn resolve_engine_network_names(
 pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error> {
     super::socket_mounts::apply_role(state, spec);
     state.use_own_values(spec);
-    if !spec.task_template.cluster_images().is_empty() {
-        require_format(state, Format::CLUSTER_IMAGES, "cluster images")?;
-    }
     state
         .pin_cluster_images(&mut spec.task_template)
         .map_err(|text| Error::control(GrpcStatusCode::InvalidArgument, text))?;
@@ -75,27 +71,6 @@ pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
         .collect();
     refuse_missing("config", stack_of(&spec.labels), &missing)?;
     resolve_networks(state, spec)?;
-    if spec.mode.is_job() {
-        require_networks_format(state, "jobs")?;
-    }
-    for requirement in spec.label_format_requirements() {
-        require_format(state, requirement.format, requirement.feature)?;
-    }
-    if !spec.task_template.companions.is_empty() {
-        require_format(state, Format::AUXILIARY_CONTAINERS, "tasks with several containers")?;
-    }
-    if spec.task_template.needs_subpath_support() {
-        require_format(state, Format::SUBPATHS, "subPath mounts and shared volumes in memory")?;
-    }
-    if spec.task_template.mounted_images().next().is_some() {
-        require_format(state, Format::IMAGE_MOUNTS, "image mounts")?;
-    }
-    if spec.task_template.containers().any(|it| !it.devices.is_empty()) {
-        require_format(state, Format::DEVICES, "devices")?;
-    }
-    if spec.task_template.device_requests().next().is_some() {
-        require_format(state, Format::DEVICE_ASSIGNMENTS, "GPUs and other CDI devices")?;
-    }
     check_ports(state, spec)
 }
 
@@ -103,7 +78,6 @@ pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error
 fn check_env_secrets(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
     let all = spec.task_template.containers().flat_map(|it| &it.secrets);
     for reference in all.filter(|it| it.env.is_some()) {
-        require_format(state, Format::AUXILIARY_CONTAINERS, "secrets as environment variables")?;
         let Some(secret) = state.secrets.get(&reference.secret_id) else { continue };
         // Templates are rendered on the node, so their result cannot be checked here.
         if secret.spec.is_template() {
@@ -140,12 +114,7 @@ fn resolve_networks(state: &State, spec: &mut ServiceSpec) -> Result<(), Error> 
 /// Checks published ports: a port that is published on every node requires the service to be in a network that is not
 /// internal.
 fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
-    let ports = || spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
-    if ports().any(|port| port.host_ip.is_some()) {
-        require_networks_format(state, "ports that are bound to a specific host address")?;
-    }
     let Some(port) = spec.ingress_ports().next() else { return Ok(()) };
-    require_networks_format(state, "ports that are published on every node")?;
     let networks = state.networks_of(spec);
     let has_external_access = |id| state.networks.get(id).is_some_and(|network| !network.internal);
     if networks.iter().any(has_external_access) {
@@ -169,31 +138,4 @@ pub(super) fn check_routes(spec: &ServiceSpec, current: Option<&ServiceSpec>) ->
     check_route_labels(&spec.labels, current.map(|it| &it.labels)).map_err(|text| {
         Error::control(GrpcStatusCode::InvalidArgument, format!("invalid Labels: {text}"))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use serde_json::json;
-    use swarm_domain::Cluster;
-    use swarm_state::fixtures::cluster;
-
-    use super::*;
-
-    #[test]
-    fn a_created_subpath_needs_its_format() {
-        let mount = json!({
-            "Type": "volume", "Source": "data", "Target": "/a", "VolumeOptions": {"Subpath": "a"}, "CreateSubpath": true,
-        });
-        let spec = json!({"Name": "web", "TaskTemplate": {"ContainerSpec": {"Image": "nginx", "Mounts": [mount]}}});
-        let resolve_in = |format| {
-            let mut state = State::default();
-            state.cluster = Some(Arc::new(Cluster { format, ..cluster() }));
-            resolve(&state, &mut serde_json::from_value(spec.clone()).unwrap())
-        };
-        let refused = resolve_in(Format(4)).unwrap_err();
-        assert!(refused.message.contains("subPath mounts and shared volumes"), "{refused}");
-        resolve_in(Format::SUBPATHS).unwrap();
-    }
 }

@@ -10,16 +10,16 @@ pub mod decisions;
 
 pub use decisions::{NewDeploy, files_in_effect};
 
+use swarm_domain::Timestamp;
 use swarm_domain::access::Permission;
 use swarm_domain::secret::masking::mask_url_passwords;
 use swarm_domain::stack::{
     DeployFile, DeployNumber, DeployProgress, DeployRecord, DeploySource, MAX_DEPLOY_FILES_BYTES,
     RecordedFiles, StackSnapshot,
 };
-use swarm_domain::{Format, Timestamp};
 use swarm_state::{StackHistoryEdit, State};
 
-use super::{App, ChangeOrigin, Error, MAX_ATTEMPTS, formats};
+use super::{App, ChangeOrigin, Error, MAX_ATTEMPTS};
 
 /// The maximum length of a stack's name, and of the URL and the commit of a deployment's source, in bytes.
 const MAX_TEXT_BYTES: usize = 1_024;
@@ -146,7 +146,6 @@ pub fn files(state: &State, stack: &str, number: DeployNumber) -> Result<Vec<Dep
 /// Reads the history of a stack. A stack that has not changed since its history could begin has one entry, which is not
 /// stored yet.
 fn read_history<'a>(state: &'a State, stack: &str) -> Result<StackHistoryEdit<'a>, Error> {
-    require_format(state)?;
     let mut history = StackHistoryEdit::new(state, stack);
     decisions::take_over(&mut history);
     Ok(history)
@@ -174,7 +173,6 @@ pub async fn edit_history<T: Send>(
     let mut attempt = 1;
     'decide: loop {
         let read = app.read_to_change().await?;
-        require_format(&read.view)?;
         let now = app.env.clock.now().max(read.view.clock);
         let mut edit = StackHistoryEdit::new(&read.view, stack);
         let decided = decide(&mut edit, now)?;
@@ -190,10 +188,6 @@ pub async fn edit_history<T: Send>(
         }
         return Ok(decided);
     }
-}
-
-fn require_format(state: &State) -> Result<(), Error> {
-    formats::require_format(state, Format::STACK_HISTORY, "stack histories")
 }
 
 pub(super) fn authorize(by: &ChangeOrigin, stack: &str) -> Result<(), Error> {

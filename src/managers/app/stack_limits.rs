@@ -3,7 +3,6 @@
 use swarm_domain::cluster::stack_limits::StackLimits;
 
 use super::admission_webhooks::edit_cluster;
-use super::cluster::check_spec;
 use super::{App, ChangeOrigin, Error};
 
 /// Replaces the limits of a stack with the result of `edit`, under the checks of any change of the cluster's settings.
@@ -14,11 +13,10 @@ pub async fn update(
     edit: impl Fn(StackLimits) -> StackLimits + Sync,
 ) -> Result<(), Error> {
     app.change(by, |read| {
-        let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
         edit_cluster(&read.view, |spec| {
             spec.set_stack_limits(edit(spec.limits_or_default(stack)));
             spec.check_stack_limits().map_err(Error::invalid)?;
-            check_spec(cluster, spec)
+            spec.validate().map_err(super::cluster::invalid_argument)
         })
     })
     .await

@@ -6,7 +6,6 @@ use swarm_domain::Format;
 use swarm_domain::access::ChangeAuthorRole;
 use swarm_domain::stack::Stack;
 
-use super::formats::require_format;
 use super::stack_history::{authorize, check_text};
 use super::{App, ChangeOrigin, Error, RequestStateSnapshot};
 
@@ -22,7 +21,6 @@ pub async fn update(
     check_text("stack name", name)?;
     Stack::check_name(name).map_err(Error::invalid)?;
     let decide = |read: &RequestStateSnapshot| {
-        require_format(&read.view, Format::STACK_VARIABLES, "stored variables")?;
         let mut stack = read.view.stack_or_new(name);
         // An admin confirms a deployer's removal by repeating it.
         let is_known = |name: &String| {

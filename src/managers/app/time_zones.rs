@@ -4,10 +4,10 @@
 use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::service::job::LABEL_TIMEZONE;
 use swarm_domain::service::time_zone::{TimeZoneDatabase, is_built_in};
-use swarm_domain::{Format, Service, ServiceSpec};
+use swarm_domain::{Service, ServiceSpec};
 use swarm_state::{Change, Object, State};
 
-use super::{Error, formats};
+use super::Error;
 
 /// Checks that this manager's time zone database has every time zone that the proposed state changes introduce. A zone
 /// that is already in use is accepted, so that a manager with an older database can still update the services that use
@@ -29,8 +29,6 @@ pub(super) fn check_time_zones(
                  Europe/Berlin or UTC, or update the package tzdata on all nodes"
             )));
         }
-        let what = format!("schedules in the time zone {name}");
-        formats::require_format(state, Format::HOST_TIME_ZONES, &what)?;
     }
     Ok(())
 }
@@ -56,18 +54,16 @@ fn zones_of_autoscaling(service: &Service) -> Vec<String> {
 mod tests {
     use std::sync::Arc;
 
+    use swarm_domain::ServiceId;
     use swarm_domain::service::time_zone::UtcOffsets;
-    use swarm_domain::{Cluster, ServiceId};
-    use swarm_state::Precondition;
-    use swarm_state::fixtures::{cluster, commit, create, put, small};
+    use swarm_state::fixtures::{commit, create, small};
 
     use super::*;
 
     fn job_in(zone: &str) -> Vec<Change> {
         let labels = [(LABEL_TIMEZONE.to_owned(), zone.to_owned())].into();
         let spec = ServiceSpec { name: "report".to_owned(), labels, ..ServiceSpec::default() };
-        let (service, version) =
-            Service::create(ServiceId::from_bytes([9; 16]), spec, Format::NEWEST);
+        let (service, version) = Service::create(ServiceId::from_bytes([9; 16]), spec);
         vec![create(version), create(service)]
     }
 
@@ -77,13 +73,7 @@ mod tests {
         let newer = TimeZoneDatabase::new([("Europe/Nowhere".to_owned(), offsets)].into());
         let older = TimeZoneDatabase::default();
         let (mut state, job) = (small(), job_in("Europe/Nowhere"));
-        let set_format = |state: &mut State, format| {
-            commit(state, vec![put(Cluster { format, ..cluster() }, Precondition::Any)]).0.unwrap();
-        };
-        set_format(&mut state, Format::SCHEDULES);
         assert!(check_time_zones(&state, &job_in("Europe/Berlin"), &older).is_ok());
-        assert!(check_time_zones(&state, &job, &newer).is_err(), "a manager cannot parse it");
-        set_format(&mut state, Format::NEWEST);
         assert!(check_time_zones(&state, &job, &newer).is_ok());
         assert!(check_time_zones(&state, &job, &older).is_err());
         commit(&mut state, job.clone()).0.unwrap();

@@ -41,14 +41,14 @@ pub mod verification;
 use std::sync::Arc;
 
 use swarm_domain::VolumeClaim;
-use swarm_state::{Change, Object, Precondition, State};
+use swarm_state::{Change, Object, Precondition};
 
 /// Returns the changes that store volume claims (the records of which node holds a service's data), on the condition that
 /// they have not changed since they were read.
-pub fn put_claims(state: &State, claims: impl IntoIterator<Item = VolumeClaim>) -> Vec<Change> {
+pub fn put_claims(claims: impl IntoIterator<Item = VolumeClaim>) -> Vec<Change> {
     let put = |claim: VolumeClaim| Change::Put {
         expect: Precondition::At(claim.meta.revision),
-        object: Object::Claim(Arc::new(claim.in_format(state.format()))),
+        object: Object::Claim(Arc::new(claim)),
     };
     claims.into_iter().map(put).collect()
 }

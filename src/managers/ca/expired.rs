@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use swarm_domain::node::Reachability;
-use swarm_domain::{Format, Node, NodeId};
+use swarm_domain::{Node, NodeId};
 use swarm_identity::authority;
 use swarm_state::{Change, Object, Precondition};
 use swarm_wire::node::{IssueReply, IssueRequest};
@@ -77,8 +77,7 @@ impl CertificateIssuer {
     /// Records in the cluster state that a node has returned with an expired certificate, which raises an alarm.
     async fn record_return(&self, id: NodeId) {
         let view = self.store.view();
-        let Some(node) = view.node(id).filter(|_| view.format().has(Format::CERTIFICATE_RENEWALS))
-        else {
+        let Some(node) = view.node(id) else {
             return;
         };
         let expect = Precondition::At(node.meta.revision);

@@ -78,8 +78,8 @@ impl CertificateIssuer {
             Status::permission_denied(error.to_string())
         })?;
         let (csr, availability) = parse_request(request)?;
-        view.check_ids_readable(Format::reported(request.format))
-            .map_err(Status::failed_precondition)?;
+        let format = Format::reported(request.format).min(view.format());
+        format.check_supported().map_err(|error| Status::failed_precondition(error.to_string()))?;
         let id = imported.map_or_else(|| csr.node_id(), |node| node.id);
         let is_known = imported.is_none() && check_known(&view, id, role)?;
         let identity = NodeIdentity { cluster: cluster.id, node: id, role };

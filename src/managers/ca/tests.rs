@@ -67,7 +67,7 @@ fn cluster(authority: CertificateAuthority) -> Cluster {
         volume_restores: Vec::new(),
         default_network: NetworkId::from_bytes([1; 16]),
         data_path_port: 4789,
-        format: swarm_domain::Format::FIRST,
+        format: swarm_domain::Format::OLDEST,
         autolock: swarm_domain::Autolock::default(),
         trust: TrustBundle::default(),
     }
@@ -391,11 +391,11 @@ async fn promotion_and_demotion_follow_the_state() {
     let mut changes = identity.watch();
     soon(changes.wait_for(|it| it.certificate.identity.role == Role::Manager)).await.unwrap();
     assert_eq!(manager.node(id).certified, Role::Manager);
-    manager.set_format(Format(2)).await;
+    manager.set_format(Format::OLDEST).await;
     let older = JoinRequest { format: 0, ..join.clone() };
     let refused = manager.members(&channels).join(older).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
-    let told = "the cluster version is 0.2, but this node runs 0.1: install the version that the \
+    let told = "the cluster version is 0.8, but this node runs 0.1: install the version that the \
                 other managers run, and try again";
     assert_eq!(refused.message(), told);
     let reply = manager.members(&channels).join(join.clone()).await.unwrap().into_inner();

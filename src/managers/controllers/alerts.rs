@@ -55,7 +55,7 @@ async fn track_in_term(app: &App, store: Store) {
             it.spec.alerts.iter().flatten().any(Alert::reports_incidents)
                 || it.notifications != NotificationLog::default()
         });
-        if !has_work || !view.format().has(Format::NOTIFICATIONS) {
+        if !has_work {
             tracker = IncidentTracker::default();
             continue;
         }
@@ -81,10 +81,6 @@ async fn evaluate_in_term(env: &Env, store: &Store, dispatcher: &Dispatcher) {
     let mut watch = AlertEvaluator::default();
     loop {
         env.clock.tick(EVALUATION_INTERVAL).await;
-        // A manager of the previous release would drop the firing alerts from the state.
-        if !store.view().format().has(Format::ALERTS) {
-            continue;
-        }
         let measured = measure(store, dispatcher).await;
         let (view, now) = (store.view(), env.clock.now());
         let firing = watch.evaluate(&view, &measured, now);

@@ -20,7 +20,7 @@ use swarm_domain::git_source::{
     FinishedGitDeploy, GitCommit, GitSource, GitSourceStatus, RunningGitDeploy,
 };
 use swarm_domain::stack::variables::VariableMask;
-use swarm_domain::{ClusterImageId, Format, GitSourceId, Revision};
+use swarm_domain::{ClusterImageId, GitSourceId, Revision};
 use swarm_env::ExponentialBackoff;
 use swarm_raft::Store;
 use swarm_state::State;
@@ -290,17 +290,9 @@ impl GitPoller<'_> {
         let output = stored_output(&mask, &job.output.text());
         let purpose =
             if deploy.is_repair { "cannot restore the images that no node has: " } else { "" };
-        let mut missing_permissions = outcome.missing_permissions;
-        if !self.store.view().format().has(Format::STACK_PERMISSIONS) {
-            missing_permissions.clear();
-        }
-        let mut missing_inputs = outcome.missing_inputs;
-        if !self.store.view().format().has(Format::GIT_PROGRESS) {
-            missing_inputs.clear();
-        }
         let finished = FinishedGitDeploy {
-            missing_inputs,
-            missing_permissions,
+            missing_inputs: outcome.missing_inputs,
+            missing_permissions: outcome.missing_permissions,
             commit: outcome.commit,
             at: self.app.env.clock.now(),
             error: outcome
@@ -331,7 +323,7 @@ impl GitPoller<'_> {
         loop {
             backoff.wait(&self.app.env).await;
             let text = job.output.text_with_progress();
-            if text != replicated && self.store.view().format().has(Format::GIT_PROGRESS) {
+            if text != replicated {
                 mask.0.extend(self.store.view().variable_mask(&source.stack).0);
                 let output = stored_output(mask, &text);
                 self.record(source, |status, _| status.running_output.clone_from(&output)).await;
@@ -346,7 +338,6 @@ impl GitPoller<'_> {
 
     fn is_repair_due(&self, source: &GitSource, repairs: &RepairSchedule) -> bool {
         source.status.deployed.is_some()
-            && self.store.view().format().has(Format::GIT_REPAIRS)
             && repairs.is_due(&self.lost_images(source, REPAIR_DELAY), self.app.env.clock.instant())
     }
 

@@ -9,7 +9,7 @@ use swarm_app::{App, ChangeOrigin, Error, RequestStateSnapshot};
 use swarm_domain::cluster_image::ClusterImage;
 use swarm_domain::cluster_image::blob_store::BlobStoreError;
 use swarm_domain::collections::{CollectMap as _, DynSort as _};
-use swarm_domain::{Format, Node, NodeId};
+use swarm_domain::{Node, NodeId};
 use swarm_env::Instant;
 use swarm_raft::Store;
 use swarm_state::images::replication::{
@@ -61,8 +61,7 @@ async fn replicate_on_changes(app: &App, store: Store) {
 fn affects_holders(event: &Event) -> bool {
     match (&event.object, &event.before) {
         (Object::Node(node), Some(Object::Node(before))) => {
-            let facts =
-                |it: &Node| (it.status.reachability, it.agent_supports(Format::CLUSTER_IMAGES));
+            let facts = |it: &Node| (it.status.reachability, it.description.is_some());
             node.spec != before.spec || facts(node) != facts(before)
         }
         (Object::Node(_) | Object::ClusterImage(_), _) => true,

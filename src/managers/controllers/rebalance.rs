@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swarm_app::rebalance::move_changes;
 use swarm_app::{App, ChangeOrigin};
-use swarm_domain::{Format, Service};
+use swarm_domain::Service;
 use swarm_raft::Store;
 use swarm_state::scheduling::rebalance::TaskMove;
 
@@ -26,10 +26,7 @@ async fn rebalance_if_enabled(app: &App, store: Store) {
     let is_wanted = view.cluster.as_ref().is_some_and(|it| it.spec.rebalances());
     let has_pending_move =
         |it: &Arc<Service>| it.slot_commands.iter().any(|order| order.to.is_some());
-    if !is_wanted
-        || !view.format().has(Format::SLOT_COMMANDS)
-        || view.services.values().any(has_pending_move)
-    {
+    if !is_wanted || view.services.values().any(has_pending_move) {
         return;
     }
     let is_steady = |shift: &TaskMove| {

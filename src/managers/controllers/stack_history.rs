@@ -8,9 +8,9 @@ use swarm_app::App;
 use swarm_app::stack_history::decisions::{self, TaskOutput};
 use swarm_app::stack_history::edit_history;
 use swarm_app::task_output::last_lines;
+use swarm_domain::Timestamp;
 use swarm_domain::access::stack_of;
 use swarm_domain::stack::DeployOutcome;
-use swarm_domain::{Format, Timestamp};
 use swarm_raft::Store;
 use swarm_state::{StackHistoryEdit, State, View};
 
@@ -54,9 +54,7 @@ async fn watch_stacks(app: &App, store: Store) {
     loop {
         let view = views.borrow_and_update().clone();
         let now = app.env.clock.now().max(view.clock);
-        if view.format().has(Format::STACK_HISTORY) {
-            names.extend(changed_stacks(&seen, &view));
-        }
+        names.extend(changed_stacks(&seen, &view));
         for name in std::mem::take(&mut names) {
             let first =
                 || ChangedStack { before: seen.clone(), first_change: now, last_change: now };

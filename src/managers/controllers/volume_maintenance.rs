@@ -17,8 +17,7 @@ use swarm_state::{State, View};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before an interrupted volume move or restore that could not be finished is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The delay before retrying a request that a node mark its copy of a volume as outdated. Nodes of earlier releases never
-/// mark copies.
+/// The delay before retrying a request that a node mark its copy of a volume as outdated.
 const MARK_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Whether this manager must finish an interrupted volume operation that the manager `by` started. A manager finishes its

@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use swarm_domain::network::NetworkAttachmentSpec;
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
-use swarm_domain::{
-    Format, Network, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState,
-};
+use swarm_domain::{Network, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState};
 use swarm_env::Env;
 use swarm_raft::{ProposeError, Store};
 use swarm_state::{Change, Object, Precondition, Rejection, View};
@@ -89,7 +87,7 @@ impl NetworkAttachments {
         for (network, requested) in &found {
             let id = ServiceId::from_bytes(self.env.entropy.id());
             let spec = attachment_spec(id, node, container, network, requested);
-            let (service, version) = Service::create(id, spec, view.format());
+            let (service, version) = Service::create(id, spec);
             let task = requested.addr.map(|addr| {
                 let id = TaskId::from_bytes(self.env.entropy.id());
                 let request = StaticAddress { network, addr, node };
@@ -258,11 +256,6 @@ fn attachable<'v, 'w>(
             found.push((network, requested));
         }
     }
-    if !found.is_empty() && !view.format().has(Format::NETWORKS) {
-        let text = "attaching a standalone container to a swarm network needs a newer release on every \
-             manager: upgrade all managers first";
-        return Err(AttachError::Refused(text.to_owned()));
-    }
     Ok(found)
 }
 
@@ -366,7 +359,7 @@ mod tests {
         let joins = NetworkAttachmentSpec { target, ..NetworkAttachmentSpec::default() };
         let spec = ServiceSpec::attachment(id, node, "c", joins);
         assert_eq!(spec.attached(), Some("c"));
-        let (service, version) = Service::create(id, spec, Format::NEWEST);
+        let (service, version) = Service::create(id, spec);
         let addr = Ipv4Addr::new(10, 2, 0, 5);
         let address = TaskAddress { network: fixed::network_id(2), addr: addr.into() };
         let task = fixed::placed(1, 7, 1, TaskState::Running);

@@ -7,13 +7,13 @@ use std::time::Duration;
 use swarm_domain::cluster::CertificateAuthority;
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::node::Role;
-use swarm_domain::{Cluster, ClusterId, Format, NodeId, SessionId};
+use swarm_domain::{Cluster, ClusterId, NodeId, SessionId};
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_identity::{NodeIdentity, authority};
 use swarm_leader::{DialManager, GrpcLeaseTransport, LeaseSender, LeaseTable};
 use swarm_raft::Store;
 use swarm_state::{Change, Object, Precondition, View};
-use swarm_wire::node::{AgentMessage, Hello, ManagerMessage};
+use swarm_wire::node::{AgentMessage, ManagerMessage};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -96,7 +96,7 @@ pub(super) fn leaderless_after(
     let timing = Timing { leaderless_max, ..Timing::DEFAULT };
     let nowhere = tonic::transport::Endpoint::from_static("http://127.0.0.1:1").connect_lazy();
     let dial: DialManager = Arc::new(move |_| nowhere.clone());
-    let link = Arc::new(GrpcLeaseTransport::new(Arc::clone(&dial), Arc::clone(&env.clock)));
+    let link = Arc::new(GrpcLeaseTransport::new(Arc::clone(&dial)));
     let leases = LeaseSender::new(env.clone(), store.clone(), LeaseTable::new(timing.lease), link);
     let settings =
         DispatcherSettings { node: NodeId::from_bytes([99; 16]), timing, dial, audit: None };
@@ -137,7 +137,11 @@ async fn talk(
 #[tokio::test(start_paused = true)]
 async fn timed_out_session_is_not_reported_as_closed() {
     let node = NodeId::from_bytes([4; 16]);
-    let hello = Hello { description_json: b"{}".to_vec().into(), ..Hello::default() };
+    let hello = Hello {
+        description_json: b"{}".to_vec().into(),
+        format: Format::NEWEST.0,
+        ..Hello::default()
+    };
     let hello = AgentMessage {
         kind: Some(swarm_wire::node::agent_message::Kind::Hello(Hello {
             addr: vec![10, 0, 0, 1].into(),
@@ -157,6 +161,5 @@ pub(super) fn agent(
     session: u8,
     outbox: mpsc::Sender<Result<ManagerMessage, tonic::Status>>,
 ) -> super::tunnels::ConnectedAgent {
-    let hello = Hello { format: Format::NEWEST.0, lines: true, ..Hello::default() };
-    super::tunnels::ConnectedAgent::new(SessionId::from_bytes([session; 16]), outbox, &hello)
+    super::tunnels::ConnectedAgent { session: SessionId::from_bytes([session; 16]), outbox }
 }

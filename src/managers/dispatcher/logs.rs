@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swarm_domain::task::log_lines::JOINED_LINE_QUEUE_CAPACITY;
-use swarm_domain::{Format, NodeId, SessionId, TaskId};
+use swarm_domain::{NodeId, SessionId, TaskId};
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_leader::DialManager;
 use swarm_raft::Store;
@@ -234,7 +234,7 @@ impl LogBroker {
         let view = self.store.view();
         let mut pending: BTreeMap<NodeId, BTreeSet<TaskId>> = BTreeMap::new();
         let mut readers = self.readers();
-        let connected: BTreeSet<_> = self.tunnels.connected(Format::FIRST).into_iter().collect();
+        let connected: BTreeSet<_> = self.tunnels.connected().into_iter().collect();
         for task in &selection.tasks {
             let node = view.task(*task).and_then(|task| task.node);
             if let Some(node) = node.filter(|node| connected.contains(node)) {

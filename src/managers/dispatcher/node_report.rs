@@ -13,8 +13,6 @@ use swarm_domain::node::device::MAX_NODE_DEVICES;
 use swarm_domain::node::outage::SilentNodeProbe;
 use swarm_domain::volume::MAX_VOLUMES;
 use swarm_domain::volume::fault::VolumeFaultReport;
-use swarm_domain::volume::lease::VolumeLeaseReport;
-use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::{Format, Node, NodeId, Timestamp};
 use swarm_state::Change;
 use tonic::Status;
@@ -126,79 +124,18 @@ impl NodeReport {
 /// all managers can store it.
 fn restrict_to_format(format: Format, description: &Description) -> Description {
     let mut known = description.clone();
-    if !format.has(Format::NETWORKS) {
-        known.taken_ports.clear();
-        known.data_path_addr = None;
-    }
-    if !format.has(Format::CLAIMS) {
-        known.volumes.clear();
-        known.engine.id.clear();
-    }
     omit_newer_volume_fields(&mut known, format);
-    if !format.has(Format::NODE_ADDRESSES) {
-        known.addresses.clear();
-        known.shut.clear();
-    }
-    if !format.has(Format::TUNNELS) {
-        known.tunnel = None;
-    }
-    if !format.has(Format::NAT) {
-        known.nat_addr = None;
-    }
-    if !format.has(Format::LOCAL_IMAGES) {
-        known.local_images.clear();
-    }
     if !format.has(Format::OUTDATED_IMAGE_TASKS) {
         known.local_images.values_mut().for_each(|it| it.outdated_until = None);
-    }
-    if !format.has(Format::NODE_ALARMS) {
-        known.alarms.clear();
-    }
-    if !format.has(Format::IMAGE_VOLUMES) {
-        known.image_volumes.clear();
-    }
-    if !format.has(Format::AGENT_FORMATS) {
-        known.agent_format = None;
-    }
-    if !format.has(Format::CONNECTIVITY) {
-        known.connectivity = ConnectivityFailures::default();
-    }
-    if !format.has(Format::SILENT_NODE_PROBES) {
-        known.connectivity.silent_nodes.clear();
     }
     if !format.has(Format::PRIMARY_LISTENERS) {
         known.connectivity.primary_listeners.clear();
     }
-    if !format.has(Format::CLUSTER_IMAGES) {
-        known.image_prefetches = None;
-    }
     omit_newer_fencing_fields(&mut known, format);
-    if !format.has(Format::DEVICE_ASSIGNMENTS) {
-        known.devices.clear();
-    }
-    if !format.has(Format::CLUSTER_VOLUMES) {
-        known.csi_plugins.clear();
-        known.mounted_cluster_volumes.clear();
-    }
-    if !format.has(Format::UNUSABLE_NETWORKS) {
-        known.unusable_networks.clear();
-    }
-    if !format.has(Format::DEGRADATION_KINDS) {
-        known.degraded_kind = None;
-    }
-    if !format.has(Format::ONE_TO_ONE_NAT) {
-        known.local_addr = None;
-    }
     known
 }
 
 fn omit_newer_volume_fields(known: &mut Description, format: Format) {
-    if !format.has(Format::DATA_SETS) {
-        known.volumes.iter_mut().for_each(|volume| volume.marker = None);
-    }
-    if !format.has(Format::VOLUME_LINEAGE) {
-        known.volumes.iter_mut().for_each(|volume| volume.lineage = VolumeLineage::default());
-    }
     if !format.has(Format::RESTORE_TESTS) {
         known
             .volumes
@@ -216,17 +153,6 @@ fn omit_newer_fencing_fields(known: &mut Description, format: Format) {
     }
     if !format.has(Format::OUTAGE_TIMES) {
         known.volume_leases.expired.values_mut().for_each(|it| it.age = None);
-    }
-    if !format.has(Format::LEASE_WATCHDOG) {
-        known.volume_leases.has_watchdog = false;
-        known.volume_leases.suspended_at = None;
-    }
-    if !format.has(Format::FENCING_EXEMPTIONS) {
-        known.volume_leases.exempt.clear();
-        known.csi_plugins.iter_mut().for_each(|it| it.cannot_detach = false);
-    }
-    if !format.has(Format::VOLUME_LEASES) {
-        known.volume_leases = VolumeLeaseReport::default();
     }
 }
 
@@ -306,7 +232,6 @@ mod tests {
         };
         assert_eq!(stored(parsed(json!({"VolumesPending": true}))), listed);
         assert_eq!(stored(listed.clone()).volumes_after_restore, Some(restore.at));
-        assert!(restrict_to_format(Format(5), &listed).volumes[0].lineage.is_empty());
     }
 
     #[test]
@@ -325,29 +250,6 @@ mod tests {
         assert_eq!(stored(Some(&node), Format(9), 500), first);
         let earlier = stored(None, Format(8), 100).volume_leases.expired["db"];
         assert_eq!((earlier.renewed_at, earlier.age), (Timestamp(1), None));
-    }
-
-    #[test]
-    fn probes_of_silent_nodes_are_stored_from_their_format_on() {
-        let (node, network) = (NodeId::default(), swarm_domain::NetworkId::default());
-        let probes = json!({"SilentNodes": [{"Node": node, "Network": network, "Responds": true}]});
-        let reported = json!({"Connectivity": probes}).to_string();
-        let reported = parse_description(reported.as_bytes()).unwrap();
-        let stored = |format| serde_json::to_value(restrict_to_format(format, &reported)).unwrap();
-        assert_eq!(stored(Format(7)).get("Connectivity"), None);
-        assert_eq!(stored(Format(8))["Connectivity"], probes);
-    }
-
-    #[test]
-    fn alarms_and_image_volumes_are_stored_from_their_format_on() {
-        let alarms = json!([{"Name": "disk-full", "Text": "make room"}]);
-        let volumes = json!({"db:1": ["/var/db"]});
-        let reported = json!({"Alarms": alarms, "ImageVolumes": volumes}).to_string();
-        let reported = parse_description(reported.as_bytes()).unwrap();
-        let stored = |format| serde_json::to_value(restrict_to_format(format, &reported)).unwrap();
-        let (before, now) = (stored(Format(4)), stored(Format(5)));
-        assert_eq!((before.get("Alarms"), before.get("ImageVolumes")), (None, None));
-        assert_eq!((&now["Alarms"], &now["ImageVolumes"]), (&alarms, &volumes));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use swarm_domain::node::Role;
 use swarm_domain::{Format, Position, Revision, SessionId, TaskId, TaskStatus};
 use swarm_env::Instant;
 use swarm_identity::NodeIdentity;
-use swarm_state::Change;
+use swarm_state::{Change, State};
 use swarm_wire::DecodeError;
 use swarm_wire::node::agent_message::Kind as FromAgent;
 use swarm_wire::node::manager_message::Kind as ToAgent;
@@ -153,9 +153,7 @@ impl AgentSession {
         let slot = self.shared.handshakes.enter(node);
         let handshake = async {
             let hello = self.receive_hello(inbox).await?;
-            let readable =
-                frames.borrow().index.view().check_ids_readable(Format::reported(hello.format));
-            readable.map_err(Status::unavailable)?;
+            check_release(&hello, frames.borrow().index.view())?;
             self.refuse_clone(&hello).await?;
             if self.check_if_ahead(&hello) {
                 return Ok((hello, true));
@@ -173,7 +171,7 @@ impl AgentSession {
         self.shared.reporter.open(node, self.id, &hello);
         // Without tunnels, nothing that was decided from the old state reaches the node's volumes and images.
         if !is_ahead {
-            let agent = ConnectedAgent::new(self.id, self.outbox.clone(), &hello);
+            let agent = ConnectedAgent { session: self.id, outbox: self.outbox.clone() };
             self.shared.logs.attach(node, agent);
         }
         tracing::info!(node.id = %node, session.id = %self.id.short(), "agent connected");
@@ -291,17 +289,9 @@ impl AgentSession {
             let mut status: TaskStatus =
                 status.map_err(|error: DecodeError| Status::invalid_argument(error.to_string()))?;
             if let Some(container) = &mut status.container
-                && !view.format().has(Format::LISTENING_PORTS)
-            {
-                container.listens = None;
-            }
-            if let Some(container) = &mut status.container
                 && !view.format().has(Format::CONTAINER_START_TIMES)
             {
                 container.started_at = None;
-            }
-            if !view.format().has(Format::CHECK_OUTPUT) {
-                status.check_output.clear();
             }
             status.mask_credentials(view.spec(task.service, task.spec).map(|it| &*it.spec));
             sanitize(&mut status.message, MAX_TEXT_BYTES);
@@ -475,6 +465,13 @@ impl AgentSession {
             Err(_) => Err(Status::deadline_exceeded("timed out sending a message to the agent")),
         }
     }
+}
+
+/// Refuses an agent that is too old, and any agent while the cluster is (`raft/outdated_format`).
+fn check_release(hello: &Hello, state: &State) -> Result<(), Status> {
+    let of_cluster = state.cluster.as_ref().map_or(Format::NEWEST, |it| it.format);
+    let oldest = Format::reported(hello.format).min(of_cluster);
+    oldest.check_supported().map_err(|error| Status::unavailable(error.to_string()))
 }
 
 #[cfg(test)]

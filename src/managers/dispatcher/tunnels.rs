@@ -2,7 +2,7 @@
 //! others through the managers that they are connected to.
 //!
 //! A [`Tunnel`] never shares a connection with a session: the request goes through the agent's session, and the agent
-//! connects back separately. Small requests that older agents support (logs, usage) go through the session itself.
+//! connects back separately. Small requests (logs, usage) go through the session itself.
 
 mod api_clients;
 mod worker_audit;
@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use swarm_domain::node::{Membership, Reachability};
-use swarm_domain::{Format, NodeId, SessionId, TaskId};
+use swarm_domain::{NodeId, SessionId, TaskId};
 use swarm_env::{AsyncTaskScope, Env, TokenBucket};
 use swarm_leader::DialManager;
 use swarm_raft::Store;
@@ -29,7 +29,7 @@ use swarm_wire::node::lines_client::LinesClient;
 use swarm_wire::node::manager_message::Kind as ToAgent;
 use swarm_wire::node::tunnel_request::Kind;
 use swarm_wire::node::{
-    EngineRequest, Hello, LineCall, LineFrame, LineHead, ManagerMessage, TaskPort, TunnelRequest,
+    EngineRequest, LineCall, LineFrame, LineHead, ManagerMessage, TaskPort, TunnelRequest,
     lines_server,
 };
 use tokio::io::DuplexStream;
@@ -65,20 +65,6 @@ type ApiConnectionHandler = dyn Fn(DuplexStream, ForwardedApiClient) + Send + Sy
 pub(super) struct ConnectedAgent {
     pub(super) session: SessionId,
     pub(super) outbox: AgentOutbox,
-    pub(super) format: Format,
-    /// Whether the agent's release supports tunnels.
-    pub(super) supports_tunnels: bool,
-}
-
-impl ConnectedAgent {
-    pub(super) fn new(session: SessionId, outbox: AgentOutbox, hello: &Hello) -> Self {
-        Self {
-            session,
-            outbox,
-            format: Format::reported(hello.format),
-            supports_tunnels: hello.lines,
-        }
-    }
 }
 
 /// Whether a message was queued for an agent.
@@ -167,12 +153,9 @@ impl NodeTunnels {
         is_newest && agents.remove(&node).is_some()
     }
 
-    /// Returns the nodes whose agents are connected to this manager and support the given data format version.
-    #[must_use]
-    pub fn connected(&self, feature: Format) -> Vec<NodeId> {
-        let registry = self.registry();
-        let able = registry.agents.iter().filter(|(_, agent)| agent.format.has(feature));
-        able.map(|(node, _)| *node).collect()
+    /// Returns the nodes whose agents are connected to this manager.
+    pub fn connected(&self) -> Vec<NodeId> {
+        self.registry().agents.keys().copied().collect()
     }
 
     /// Sends a message through the session of an agent that is connected here.
@@ -316,15 +299,8 @@ impl NodeTunnels {
 
     /// Requests a tunnel from an agent that is connected to this manager.
     async fn connect_local(&self, node: NodeId, request: TunnelRequest) -> Result<Tunnel, Status> {
-        let supports_tunnels =
-            self.registry().agents.get(&node).map(|agent| agent.supports_tunnels);
-        match supports_tunnels {
-            None => return Err(Status::not_found("no manager has a connection to the node")),
-            Some(false) => {
-                let text = "runs an older release of swarm, which cannot do this: upgrade it first";
-                return Err(Status::failed_precondition(text));
-            }
-            Some(true) => {}
+        if !self.registry().agents.contains_key(&node) {
+            return Err(Status::not_found("no manager has a connection to the node"));
         }
         let id = self.env.entropy.id();
         let (answer, tunnel) = oneshot::channel();

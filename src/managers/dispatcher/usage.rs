@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use swarm_domain::NodeId;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::usage::{NodeUsage, UsageQuery};
-use swarm_domain::{Format, NodeId};
 use swarm_env::Env;
 use swarm_leader::DialManager;
 use swarm_raft::Store;
@@ -137,7 +137,7 @@ impl ClusterUsageCollector {
         // A query that was cancelled has not removed its own entry.
         self.pending_queries().retain(|_, responses| !responses.is_closed());
         self.pending_queries().insert(id, responses);
-        let agents = self.tunnels.connected(Format::USAGE).into_iter();
+        let agents = self.tunnels.connected().into_iter();
         let asked = agents.filter(|node| query.tasks.is_empty() || wanted.contains(node));
         let asked = asked.filter(|node| query.node.is_none_or(|only| only == *node));
         let is_told = |node: &NodeId| {

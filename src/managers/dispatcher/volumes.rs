@@ -280,10 +280,6 @@ impl NodeTunnels {
         node: NodeId,
         options: BackupOptions,
     ) -> Result<(StoredBackup, RestoreTestStream), TunnelError> {
-        // An earlier release would remove backups of other data sets, choose any container, and never time out.
-        let is_strict = (options.data_set.is_some() && !options.keep.is_empty())
-            || !options.service.is_empty()
-            || options.timeout_seconds > 0;
         let wanted = VolumeBackup {
             volume: options.volume,
             directory: options.directory,
@@ -299,8 +295,7 @@ impl NodeTunnels {
             timeout_seconds: options.timeout_seconds,
             is_by_deployer: options.is_by_deployer,
         };
-        let request = if is_strict { Request::StrictVolumeBackup } else { Request::VolumeBackup };
-        let kind = Some(request(wanted));
+        let kind = Some(Request::StrictVolumeBackup(wanted));
         let mut tunnel = self.open(node, TunnelRequest { kind }).await?;
         let stored =
             archive_of(&mut tunnel).await.map_err(|error| error.of_node(&self.name(node)))?;
@@ -409,7 +404,7 @@ impl NodeTunnels {
     /// Makes a node mark its volume as an outdated copy, on which no container starts.
     ///
     /// # Errors
-    /// As [`Self::back_up`], also if the node has an earlier release.
+    /// As [`Self::back_up`].
     pub async fn supersede(&self, volume: &str, copy: SupersededCopy) -> Result<(), TunnelError> {
         let data_set = copy.data_set.map(String::from).unwrap_or_default();
         let wanted =

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swarm_domain::{Format, Timestamp};
+use swarm_domain::Timestamp;
 use swarm_env::Instant;
 use swarm_state::State;
 use swarm_state::clock::CLOCK_TOLERANCE;
@@ -49,8 +49,7 @@ impl ClockCheck {
         let created = state.cluster.as_ref().map(|it| it.meta.created_at).unwrap_or_default();
         let is_confirmed = error > CLOCK_TOLERANCE
             && agreeing * 2 > state.nodes.len()
-            && now.wall >= created.min(EARLIEST_DATE)
-            && state.format().has(Format::CLOCK_CORRECTIONS);
+            && now.wall >= created.min(EARLIEST_DATE);
         let is_steady = |then: &LeaderClocks| {
             distance(then.wall.after(now.instant.since(then.instant)), now.wall) <= CLOCK_TOLERANCE
         };

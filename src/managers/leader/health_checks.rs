@@ -188,7 +188,7 @@ impl ExternalInstanceHealthChecks {
 mod tests {
     use swarm_domain::container::Healthcheck;
     use swarm_domain::service::instance::Registration;
-    use swarm_domain::{Format, Service, Timestamp};
+    use swarm_domain::{Service, Timestamp};
     use swarm_state::fixtures::{commit, create, service_id, small};
 
     use super::*;
@@ -205,7 +205,7 @@ mod tests {
         };
         let (at, _) = said.read().unwrap();
         let first = ExternalInstance::new(at, said, Timestamp(1));
-        let (service, version) = Service::external(service_id(2), first, Format::NEWEST);
+        let (service, version) = Service::external(service_id(2), first);
         commit(&mut state, vec![create(service), create(version)]).0.unwrap();
 
         let checks = ExternalInstanceHealthChecks::default();

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use swarm_domain::{Format, NodeId, Revision, SessionId};
-use swarm_env::{Clock, Env};
+use swarm_env::Env;
 use swarm_raft::Store;
 use swarm_transport::{
-    RequestQueue, RequestStream, ResponseStream, StreamingOrUnaryRpcClient, serve_requests,
+    RequestQueue, RequestStream, ResponseStream, StreamingRpcClient, serve_requests,
 };
 use swarm_wire::manager::leases_client::LeasesClient;
 use swarm_wire::manager::leases_server::{self, LeasesServer};
@@ -50,7 +50,6 @@ pub trait LeaseTransport: Send + Sync + std::fmt::Debug {
 /// Sends batches of lease renewals over the gRPC stream `Leases.Keep`, to one leader at a time.
 pub struct GrpcLeaseTransport {
     dial: DialManager,
-    clock: Arc<dyn Clock>,
     /// The gRPC stream to the leader that received the last batch of lease renewals; `None` while a batch is in flight.
     requests: Mutex<Option<RequestStream<LeaseRenewalRpcs>>>,
 }
@@ -64,8 +63,8 @@ impl std::fmt::Debug for GrpcLeaseTransport {
 impl GrpcLeaseTransport {
     /// Creates the gRPC transport for lease renewals. `dial` opens a channel to another manager.
     #[must_use]
-    pub fn new(dial: DialManager, clock: Arc<dyn Clock>) -> Self {
-        Self { dial, clock, requests: Mutex::new(None) }
+    pub fn new(dial: DialManager) -> Self {
+        Self { dial, requests: Mutex::new(None) }
     }
 
     fn cached_stream(&self) -> MutexGuard<'_, Option<RequestStream<LeaseRenewalRpcs>>> {
@@ -80,7 +79,7 @@ impl LeaseTransport for GrpcLeaseTransport {
             self.cached_stream().take().filter(|cached_stream| cached_stream.calls().addr == addr);
         let mut requests = cached_stream.unwrap_or_else(|| {
             let calls = LeaseRenewalRpcs { addr, dial: Arc::clone(&self.dial) };
-            RequestStream::new(calls, Arc::clone(&self.clock))
+            RequestStream::new(calls)
         });
         let response = requests.send(batch).await;
         *self.cached_stream() = Some(requests);
@@ -88,15 +87,14 @@ impl LeaseTransport for GrpcLeaseTransport {
     }
 }
 
-/// The RPCs that carry batches of lease renewals to one manager: the stream `Leases.Keep`, or the unary `Leases.Renew` if
-/// the manager runs the previous release.
+/// The stream `Leases.Keep`, which carries batches of lease renewals to one manager.
 struct LeaseRenewalRpcs {
     addr: SocketAddr,
     dial: DialManager,
 }
 
 #[async_trait]
-impl StreamingOrUnaryRpcClient for LeaseRenewalRpcs {
+impl StreamingRpcClient for LeaseRenewalRpcs {
     type Request = LeaseBatch;
     type Reply = LeaseReply;
 
@@ -105,10 +103,6 @@ impl StreamingOrUnaryRpcClient for LeaseRenewalRpcs {
         requests: RequestQueue<LeaseBatch>,
     ) -> Result<Response<Streaming<LeaseReply>>, Status> {
         LeasesClient::new((self.dial)(self.addr)).keep(requests).await
-    }
-
-    async fn call(&self, request: LeaseBatch) -> Result<Response<LeaseReply>, Status> {
-        LeasesClient::new((self.dial)(self.addr)).renew(request).await
     }
 }
 

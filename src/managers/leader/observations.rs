@@ -190,7 +190,7 @@ mod tests {
                 applied: Revision(0),
                 closed: false,
                 left: false,
-                format: Format::FIRST,
+                format: Format::OLDEST,
             };
             table.renew(&[renewal], now);
             term.advance_to(now, proposed);

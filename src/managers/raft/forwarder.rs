@@ -24,8 +24,7 @@ const MAX_DELAY: Duration = Duration::from_millis(3);
 pub(super) struct ForwardedProposal {
     pub(super) to: RaftPeer,
     pub(super) request: ProposeRequest,
-    /// Receives `None` if the leader is of an earlier release, and has ignored the proposal.
-    pub(super) reply: oneshot::Sender<Option<Result<ProposeReply, PeerError>>>,
+    pub(super) reply: oneshot::Sender<Result<ProposeReply, PeerError>>,
 }
 
 /// Starts the async task that forwards proposals, and returns its queue.
@@ -70,9 +69,8 @@ async fn call(link: &dyn PeerTransport, to: RaftPeer, batch: Vec<ForwardedPropos
         }
         Err(error) => vec![Err(error); callers.len()],
     };
-    let mut replies = replies.into_iter();
-    for caller in callers {
-        caller.send(replies.next()).ok();
+    for (caller, reply) in callers.into_iter().zip::<Vec<_>>(replies) {
+        caller.send(reply).ok();
     }
 }
 

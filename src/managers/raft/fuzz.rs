@@ -78,7 +78,7 @@ fn entries(changes: Vec<Change>) -> Vec<Entry> {
         Entry::new(
             id(300),
             EntryPayload::Normal(CommandBatch {
-                format: swarm_domain::Format::FIRST,
+                format: swarm_domain::Format::OLDEST,
                 commands: vec![command].into(),
             }),
         ),

@@ -95,10 +95,12 @@ impl InboundRpcHandler {
                 codec::decode_message(payload).map_err(|error| self.undecodable(&error))?;
             let current = self.raft.metrics().borrow_watched().vote;
             let response = match ballot {
-                VoteOrPreVoteRequest::Vote(request) => {
+                VoteOrPreVoteRequest::Vote(request)
+                | VoteOrPreVoteRequest::VoteToRaiseFormat(request) => {
                     self.raft.vote(request.into_request(current)).await
                 }
-                VoteOrPreVoteRequest::PreVote(request) => {
+                VoteOrPreVoteRequest::PreVote(request)
+                | VoteOrPreVoteRequest::PreVoteToRaiseFormat(request) => {
                     self.raft.pre_vote(request.into_request(current)).await
                 }
             };
@@ -288,7 +290,7 @@ mod tests {
         let id = |index| LogId::from(RaftLogEntryId { term: 2, leader: 1, index });
         let change = |index| {
             let batch = CommandBatch {
-                format: Format::FIRST,
+                format: Format::OLDEST,
                 commands: Arc::new(vec![Command::default()]),
             };
             Entry::new(id(index), EntryPayload::Normal(batch))

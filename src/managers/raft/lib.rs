@@ -34,6 +34,7 @@ mod memory;
 mod messages;
 pub mod object;
 mod offload;
+mod outdated_format;
 mod peer;
 mod proposer;
 mod record;

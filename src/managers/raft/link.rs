@@ -10,7 +10,7 @@ use bytes::Bytes;
 use swarm_env::Env;
 use swarm_transport::{
     ConnectionState, MAX_GRPC_MESSAGE_BYTES, ManagerChannelPool, RequestQueue, RequestStream,
-    StreamingOrUnaryRpcClient, TrafficClass,
+    StreamingRpcClient, TrafficClass,
 };
 use swarm_wire::manager::proposals_client::ProposalsClient;
 use swarm_wire::manager::raft_client::RaftClient;
@@ -104,7 +104,7 @@ impl PeerTransport for GrpcTransport {
 
     fn heartbeats(&self, to: RaftPeer) -> Option<Box<dyn HeartbeatSender>> {
         let calls = GrpcHeartbeatSender { to, channels: self.channels.clone() };
-        let requests = RequestStream::new(calls, Arc::clone(&self.env.clock));
+        let requests = RequestStream::new(calls);
         Some(Box::new(HeartbeatStream { env: self.env.clone(), requests }))
     }
 
@@ -195,15 +195,14 @@ impl HeartbeatSender for HeartbeatStream {
     }
 }
 
-/// Sends Raft heartbeats to one member over a gRPC stream, or as individual RPCs if that member runs an older release
-/// without heartbeat streams.
+/// Sends Raft heartbeats to one member over a gRPC stream.
 struct GrpcHeartbeatSender {
     to: RaftPeer,
     channels: ManagerChannelPool,
 }
 
 #[async_trait]
-impl StreamingOrUnaryRpcClient for GrpcHeartbeatSender {
+impl StreamingRpcClient for GrpcHeartbeatSender {
     type Request = RaftMessage;
     type Reply = RaftMessage;
 
@@ -212,10 +211,6 @@ impl StreamingOrUnaryRpcClient for GrpcHeartbeatSender {
         requests: RequestQueue<RaftMessage>,
     ) -> Result<Response<Streaming<RaftMessage>>, Status> {
         raft_client!(self, self.to, TrafficClass::Raft).heartbeats(requests).await
-    }
-
-    async fn call(&self, request: RaftMessage) -> Result<Response<RaftMessage>, Status> {
-        raft_client!(self, self.to, TrafficClass::Raft).append(request).await
     }
 }
 

@@ -126,6 +126,12 @@ impl StateMachine {
         self.applied().state.format()
     }
 
+    /// Whether the state is that of a cluster whose format is too old to be written.
+    pub(super) fn has_outdated_format(&self) -> bool {
+        let applied = self.applied();
+        applied.state.cluster.as_ref().is_some_and(|it| it.format.check_supported().is_err())
+    }
+
     /// Returns the ID of the last Raft log entry that was applied to the state machine.
     pub(super) fn last(&self) -> Option<LogId> {
         self.applied().last

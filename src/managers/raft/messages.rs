@@ -10,6 +10,9 @@ use super::types::{LogId, TypeConfig, Vote};
 pub(super) enum VoteOrPreVoteRequest {
     Vote(VoteRequestBody),
     PreVote(VoteRequestBody),
+    /// The same for a candidate whose state has an outdated format. Releases before 0.9 cannot decode these, and do not vote.
+    VoteToRaiseFormat(VoteRequestBody),
+    PreVoteToRaiseFormat(VoteRequestBody),
 }
 
 /// The content of a request for a vote.
@@ -97,6 +100,24 @@ mod tests {
             let Ok(VoteOrPreVoteRequest::Vote(read)) = decode_message(&bytes) else { panic!() };
             sent.leadership_transfer_from = from.map(|_| followed);
             assert_eq!(read.into_request(followed), sent);
+        }
+    }
+
+    #[test]
+    fn earlier_releases_cannot_decode_a_request_to_raise_the_format() {
+        #[derive(Debug, Deserialize)]
+        #[expect(dead_code, reason = "only the layout matters")]
+        enum Released {
+            Vote(VoteRequestBody),
+            PreVote(VoteRequestBody),
+        }
+        let kinds =
+            [VoteOrPreVoteRequest::VoteToRaiseFormat, VoteOrPreVoteRequest::PreVoteToRaiseFormat];
+        for kind in kinds {
+            let request = kind(VoteRequest::new(Vote::new(3, 7), Some(id(9))).into());
+            let error = decode_message::<Released>(&encode_message(&request).unwrap()).unwrap_err();
+            // The error for a newer format would make such a manager stop.
+            assert!(matches!(error, crate::codec::CodecError::Damaged { .. }), "{error}");
         }
     }
 

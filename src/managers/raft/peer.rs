@@ -25,6 +25,7 @@ use swarm_wire::manager::{ProposeReply, ProposeRequest};
 use tokio::sync::watch;
 
 use super::codec::{self, CodecError};
+use super::machine::StateMachine;
 use super::messages::{AppendResponse, VoteOrPreVoteRequest};
 use super::types::{RaftNode, Snapshot, TypeConfig, Vote};
 use super::watcher::RaftMembershipStatus;
@@ -150,6 +151,7 @@ pub(super) struct PeerFactory {
     /// The current addresses of the members: openraft keeps its clients when a member's address
     /// changes.
     pub(super) members: watch::Receiver<RaftMembershipStatus>,
+    pub(super) machine: StateMachine,
 }
 
 impl RaftNetworkFactory<TypeConfig> for PeerFactory {
@@ -164,6 +166,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerFactory {
             heartbeat_timeout: self.heartbeat_timeout,
             max_backoff: INITIAL_BACKOFF,
             members: self.members.clone(),
+            machine: self.machine.clone(),
         }
     }
 
@@ -182,6 +185,7 @@ pub(super) struct PeerClient {
     /// The maximum delay between two attempts to reach the other Raft member.
     max_backoff: Duration,
     members: watch::Receiver<RaftMembershipStatus>,
+    machine: StateMachine,
 }
 
 impl PeerClient {
@@ -237,7 +241,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ballot(&VoteOrPreVoteRequest::Vote(rpc.into()), &option).await
+        let request = if self.machine.has_outdated_format() {
+            VoteOrPreVoteRequest::VoteToRaiseFormat(rpc.into())
+        } else {
+            VoteOrPreVoteRequest::Vote(rpc.into())
+        };
+        self.ballot(&request, &option).await
     }
 
     async fn pre_vote(
@@ -245,7 +254,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ballot(&VoteOrPreVoteRequest::PreVote(rpc.into()), &option).await
+        let request = if self.machine.has_outdated_format() {
+            VoteOrPreVoteRequest::PreVoteToRaiseFormat(rpc.into())
+        } else {
+            VoteOrPreVoteRequest::PreVote(rpc.into())
+        };
+        self.ballot(&request, &option).await
     }
 
     async fn full_snapshot(

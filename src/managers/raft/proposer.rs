@@ -242,7 +242,8 @@ impl Proposer {
             Change::Put { object: Object::Cluster(cluster), .. } => Some(cluster.format),
             _ => None,
         });
-        raised.fold(self.machine.format(), Format::max)
+        // A plan may be committed before an outdated format is raised. Older managers must not accept it either.
+        raised.fold(self.machine.format().max(Format::OLDEST), Format::max)
     }
 
     async fn write(

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use openraft::ReadPolicy;
 use prost::Message as _;
+use swarm_domain::cluster::format::SkippedRelease;
 use swarm_domain::{RaftId, RequestId, Revision, Timestamp};
 use swarm_env::{Env, InjectedBug, Instant};
 use swarm_state::{Change, Event, View};
@@ -124,9 +125,8 @@ impl LocalReplica {
                 .send(ForwardedProposal { to, request: request.clone(), reply })
                 .await
                 .is_ok()
-            && let Some(outcome) = replied.await.map_err(|_| PeerError::Timeout)?
         {
-            return outcome;
+            return replied.await.map_err(|_| PeerError::Timeout)?;
         }
         self.link.propose(to, request, limit).await
     }
@@ -144,11 +144,17 @@ impl LocalReplica {
         loop {
             let left = deadline.left(&self.env);
             if left.is_zero() {
-                return Err(ProposeError::NoLeader);
+                return Err(if self.machine.has_outdated_format() {
+                    ProposeError::Unavailable(SkippedRelease.to_string())
+                } else {
+                    ProposeError::NoLeader
+                });
             }
             let leader = leadership.borrow_and_update().leader;
             let missed = match leader {
                 None => ProposalAttemptError::Retryable,
+                // Either the leader is about to raise the format, or it is too old and would drop fields.
+                Some(_) if self.machine.has_outdated_format() => ProposalAttemptError::Retryable,
                 Some((id, _)) if id == self.me => {
                     match self.propose_locally(request, changes.clone(), None, left).await {
                         Err(ProposeError::NotLeader) => ProposalAttemptError::Retryable,

@@ -65,6 +65,7 @@ pub async fn start(
         link: Arc::clone(&link),
         heartbeat_timeout: settings.timing.raft_heartbeat,
         members: members_seen.clone(),
+        machine: machine.clone(),
     };
     // This seed determines the random numbers of openraft and of the async tasks that openraft starts.
     let raft = Raft::new(settings.raft_id.0, config, network, log.clone(), machine.clone());
@@ -155,6 +156,7 @@ fn spawn(
         stalls: Arc::clone(&queues.stalls),
     };
     scope.spawn("propose", proposer.run());
+    scope.spawn("raise format", super::outdated_format::raise(Arc::clone(&local)));
     let timeout = settings.timing.election_max * 4;
     let reader =
         ReadBatcher { local: Arc::clone(&local), raft: raft.clone(), queue: queues.reads, timeout };

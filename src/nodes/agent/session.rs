@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_domain::cluster::format::SkippedRelease;
 use swarm_domain::node::{Description, Role};
 use swarm_domain::{Format, Position, TaskId, TaskStatus};
 use swarm_env::{InjectedBug, Instant};
@@ -32,7 +33,6 @@ use super::reconnect::WELCOME_TIMEOUT;
 use super::session_migration::SessionMigrationBackoff;
 use super::shared_state::{ClusterLeaveProgress, SharedState, publish_if_changed};
 use super::usage::PendingUsageQuery;
-use crate::fencing::status::CommittedSuspension;
 
 /// Maximum number of statuses in one report, which keeps the report well below the message size limit.
 const MAX_STATUSES_PER_REPORT: usize = 1000;
@@ -49,6 +49,8 @@ pub(super) enum SessionEndReason {
     Closed,
     #[error("the manager did not respond within {} s", WELCOME_TIMEOUT.as_secs())]
     HandshakeTimeout,
+    #[error("the manager is too old: {0}")]
+    OldManager(SkippedRelease),
     #[error("the manager has stopped responding")]
     EchoTimeout,
     #[error("timed out sending a message to the manager")]
@@ -90,10 +92,7 @@ pub(super) struct ManagerSession<'a> {
     /// Whether a task on this node is waiting to be removed from load balancing before it stops; sent with each
     /// heartbeat.
     drains: bool,
-    /// Whether the manager acknowledges the heartbeats that have reached the leader.
-    acks_heartbeats: bool,
-    /// `None` if the manager sends no echoes.
-    echo: Option<EchoTimer>,
+    echo: EchoTimer,
     heartbeat_interval: Duration,
     next_heartbeat: Instant,
     /// When the queued task statuses are due to be sent.
@@ -134,8 +133,7 @@ impl<'a> ManagerSession<'a> {
             sent: 0,
             committed: 0,
             drains: false,
-            acks_heartbeats: false,
-            echo: None,
+            echo: EchoTimer::new(connector.env.clock.instant()),
             heartbeat_interval: connector.timing.agent_heartbeat,
             next_heartbeat: connector.env.clock.instant(),
             report_at: None,
@@ -176,7 +174,7 @@ impl<'a> ManagerSession<'a> {
         loop {
             let now = env.clock.instant();
             let report_in = self.report_at.unwrap_or(now).since(now);
-            let (drains, echo_due) = (self.drains, self.echo.and_then(|it| it.deadline()));
+            let (drains, echo_due) = (self.drains, self.echo.deadline());
             tokio::select! {
                 biased;
                 () = env.clock.sleep(self.next_heartbeat.since(now)) => self.heartbeat().await?,
@@ -318,6 +316,10 @@ impl<'a> ManagerSession<'a> {
                 "expected Welcome as the first message".to_owned(),
             ));
         };
+        // Managers do not name their release, but only those before 0.8 send no delay.
+        if welcome.reconnect_ms == 0 {
+            return Err(SessionEndReason::OldManager(SkippedRelease));
+        }
         self.apply_welcome(&welcome);
         Ok(())
     }
@@ -327,9 +329,8 @@ impl<'a> ManagerSession<'a> {
             self.heartbeat_interval = Duration::from_millis(welcome.heartbeat_ms.into());
         }
         self.connector.reconnect_ms.store(welcome.reconnect_ms, Ordering::Relaxed);
-        self.acks_heartbeats = welcome.hears;
         self.next_heartbeat = self.connector.env.clock.instant();
-        self.echo = welcome.echoes.then(|| EchoTimer::new(self.next_heartbeat));
+        self.echo = EchoTimer::new(self.next_heartbeat);
     }
 
     async fn heartbeat(&mut self) -> Result<(), SessionEndReason> {
@@ -340,17 +341,10 @@ impl<'a> ManagerSession<'a> {
         let clock = &self.connector.env.clock;
         let sent = clock.instant();
         let asks = fencing::has_at_most_once_task(&shared.assignments.borrow());
-        let sent_ms = if asks && self.acks_heartbeats { fencing::millis(sent) } else { 0 };
+        let sent_ms = if asks { fencing::millis(sent) } else { 0 };
         let multiplier = self.connector.slow_sessions.multiplier(sent);
-        let echo = self
-            .echo
-            .as_mut()
-            .is_some_and(|it| it.request(sent, self.heartbeat_interval, multiplier));
+        let echo = self.echo.request(sent, self.heartbeat_interval, multiplier);
         self.send(ToManager::Heartbeat(Heartbeat { applied, drains, echo, sent_ms })).await?;
-        if asks && !self.acks_heartbeats {
-            // A manager of an earlier release: it closes the session when it has no leader.
-            shared.record_acked_heartbeat(sent);
-        }
         self.next_heartbeat =
             clock.instant().after(clock.aligned_interval(self.heartbeat_interval));
         Ok(())
@@ -393,7 +387,7 @@ impl<'a> ManagerSession<'a> {
         if self.has_missed_assignments {
             return self.receive_without_journal(message);
         }
-        self.echo = self.echo.map(|_| EchoTimer::new(self.connector.env.clock.instant()));
+        self.echo = EchoTimer::new(self.connector.env.clock.instant());
         match message.kind {
             Some(FromManager::Assignments(diff)) => self.assign(diff).await,
             Some(FromManager::Slice(slice)) => self.receive_slice(&slice).await,
@@ -425,7 +419,7 @@ impl<'a> ManagerSession<'a> {
     /// Handles a message as far as that is possible without the journal.
     fn receive_without_journal(&mut self, message: ManagerMessage) -> Result<(), SessionEndReason> {
         let shared = &self.connector.shared;
-        self.echo = self.echo.map(|_| EchoTimer::new(self.connector.env.clock.instant()));
+        self.echo = EchoTimer::new(self.connector.env.clock.instant());
         match message.kind {
             Some(
                 FromManager::Assignments(_) | FromManager::Slice(_) | FromManager::Managers(_),
@@ -456,7 +450,7 @@ impl<'a> ManagerSession<'a> {
                 shared.desired_trust.send_replace(Some(digest.map_err(wrong)?));
             }
             Some(FromManager::Settled(settled)) => {
-                // A leader of an earlier release sends no index.
+                // Zero means that the leader does not know the index.
                 shared.settled.send_replace(Some(settled.index).filter(|index| *index > 0));
             }
             Some(FromManager::Ack(ack)) => {
@@ -466,9 +460,7 @@ impl<'a> ManagerSession<'a> {
                 if let Some(described) = self.described.as_ref().filter(|_| ack.reports > self.sent)
                 {
                     let at = described.volume_leases.suspended_at;
-                    let committed =
-                        at.map(|at| CommittedSuspension { at, format: Format(ack.format) });
-                    publish_if_changed(&shared.committed_suspension, committed);
+                    publish_if_changed(&shared.committed_suspension, at);
                 }
             }
             Some(FromManager::Welcome(welcome)) => self.apply_welcome(&welcome),

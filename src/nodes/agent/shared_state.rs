@@ -21,15 +21,13 @@ use swarm_domain::task::ContainerStatus;
 use swarm_domain::volume::fault::VolumeFaultReport;
 use swarm_domain::volume::image_volume::ImageVolumes;
 use swarm_domain::volume::{BackupState, ReportedVolume};
-use swarm_domain::{AssignmentSet, NodeId, Position, TaskId, TaskState, TaskStatus};
+use swarm_domain::{AssignmentSet, NodeId, Position, TaskId, TaskState, TaskStatus, Timestamp};
 use swarm_env::{AsyncTaskScope, Instant};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 pub(super) use self::mtu::MtuLimits;
 pub(super) use self::networks::{NetworkStatus, UnusableNetwork};
-use super::fencing::status::{
-    CommittedSuspension, DaemonStopProgress, LeaderContact, VolumeLeases,
-};
+use super::fencing::status::{DaemonStopProgress, LeaderContact, VolumeLeases};
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
 use super::journal_writer::{self, PendingJournalEntry};
 use super::routing::{ProbeResults, Routing};
@@ -100,7 +98,7 @@ pub(super) struct SharedState {
     /// Whether at-most-once tasks may run on this node; written by `fencing`.
     pub(super) contact: watch::Sender<LeaderContact>,
     pub(super) volume_leases: watch::Sender<Arc<VolumeLeases>>,
-    pub(super) committed_suspension: watch::Sender<Option<CommittedSuspension>>,
+    pub(super) committed_suspension: watch::Sender<Option<Timestamp>>,
     pub(super) daemon_stop: watch::Sender<DaemonStopProgress>,
     /// Whether a write to the journal has hung for so long that the node sends no heartbeats; written by `session`.
     pub(super) is_disk_hanging: watch::Sender<bool>,

@@ -264,7 +264,6 @@ impl VolumeManager {
         storage::blocking(&self.scope, move || lineage::inherit(&root, lineage)).await?;
         self.shared.volume_changes.send_modify(|count| *count += 1);
         tunnel.to.send(Bytes::new()).await?;
-        // Managers of format 4, which name no data set, would forward this frame to the source.
         if let Some(kept) = kept.filter(|_| data_set.is_some()) {
             tunnel.to.send(encoded(Frame::Kept(kept))).await?;
         }

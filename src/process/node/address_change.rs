@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use swarm_api::{AdvertiseRequest, NodeControlError};
-use swarm_domain::{Format, NodeId};
+use swarm_domain::NodeId;
 use swarm_env::{AsyncTaskScope, Instant, LogThrottle};
 use swarm_health::LocalNodeStatus;
 
@@ -133,14 +133,6 @@ impl NodeHandle {
             return Err(NodeControlError::Invalid(format!(
                 "{ip} is not an address of this host: if one-to-one NAT maps it to {local}, pass --force"
             )));
-        }
-        let format = running.manager.as_ref().map(|it| it.store().view().format());
-        if to.local.is_some() && format.is_some_and(|it| !it.has(Format::ONE_TO_ONE_NAT)) {
-            let text = format!(
-                "one-to-one NAT needs cluster version {}: upgrade all managers first",
-                Format::ONE_TO_ONE_NAT.version()
-            );
-            return Err(NodeControlError::Invalid(text));
         }
         tracing::info!(from = %running.record.advertise, to = %to.addr, "advertising another address");
         self.relocate(running, to).await;

@@ -59,9 +59,6 @@ impl NodeHandle {
             let text = status.message().to_owned();
             match status.code() {
                 Code::FailedPrecondition => return Err(NodeControlError::Refused(text)),
-                Code::Unimplemented => {
-                    last_error = format!("the manager at {manager} runs an older release");
-                }
                 _ => last_error = format!("the manager at {manager} responded: {text}"),
             }
         }

@@ -191,8 +191,7 @@ impl RunningManager {
         let store = raft.store();
         let locking = watch_autolock(store.clone(), keyring, env.clone(), scope.clone());
         scope.spawn("unlock-key", locking);
-        let leases =
-            Arc::new(GrpcLeaseTransport::new(dial(TrafficClass::Control), Arc::clone(&env.clock)));
+        let leases = Arc::new(GrpcLeaseTransport::new(dial(TrafficClass::Control)));
         // Task output may wait for a slow reader; leases and proposals must not wait behind it, so
         // it has its own connection.
         let dial = dial(TrafficClass::Bulk);

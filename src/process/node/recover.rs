@@ -331,7 +331,7 @@ fn with_former_managers(state: &State, cluster: &Cluster, me: NodeId, now: Times
     let mut cluster = cluster.clone();
     let removed: Vec<_> =
         state.nodes.values().filter(|node| node.id != me && is_manager(node)).collect();
-    cluster.spec.last_restore = state.restore_record(now, removed.iter().copied());
+    cluster.spec.last_restore = Some(state.restore_record(now, removed.iter().copied()));
     for node in removed {
         let hostname = node.description.as_ref().map(|it| it.hostname.clone()).unwrap_or_default();
         let is_plain =

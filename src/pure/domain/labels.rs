@@ -14,15 +14,12 @@ mod table;
 mod target;
 mod warnings;
 
-pub use rules::{DataFormatRequirement, LabelPermission, TaskReplacementOnLabelChange};
+pub use rules::{LabelPermission, TaskReplacementOnLabelChange};
 pub use table::*;
 pub use target::LabelTarget;
 pub use warnings::suggestion;
 
-use super::network::endpoint::BalanceAlgorithm;
-use super::service::job_times::has_extended_syntax;
-use super::text::duration::is_unreadable_before_format_5;
-use super::{Format, Labels, ServiceSpec};
+use super::{Labels, ServiceSpec};
 
 /// The key and description of one `swarm.*` label in the label table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,47 +65,6 @@ pub fn deployer_may_set(key: &str, target: LabelTarget) -> bool {
         family.permission() == LabelPermission::Deployer && family.targets().contains(&target)
     };
     !key.starts_with(NAMESPACE_PREFIX) || LabelFamily::of(key).is_some_and(is_permitted)
-}
-
-#[doc(hidden)]
-impl ServiceSpec {
-    /// The data format versions that the cluster must have reached before it can store the service's labels.
-    pub fn label_format_requirements(&self) -> impl Iterator<Item = DataFormatRequirement> {
-        // `swarm.api=engine` needs no feature that older managers lack.
-        let is_active =
-            |family: &LabelFamily| *family != LabelFamily::Api || self.api_role().is_some();
-        let of_families =
-            LabelFamily::used_by(self).filter(is_active).filter_map(LabelFamily::minimum_format);
-        let mut durations = LabelFamily::all().flat_map(|family| family.durations(self));
-        let of_durations = durations.any(|text| is_unreadable_before_format_5(&text)).then_some(
-            DataFormatRequirement {
-                format: Format::EXTENDED_DURATIONS,
-                feature: "durations such as 1d in labels (24h works now)",
-            },
-        );
-        let schedule = self.labels.get(SCHEDULE).filter(|it| has_extended_syntax(it));
-        let of_schedule = schedule.map(|_| DataFormatRequirement {
-            format: Format::EXTENDED_SCHEDULES,
-            feature: "schedules with ? or @every",
-        });
-        let is_proxied = BalanceAlgorithm::of(&self.labels) == BalanceAlgorithm::LeastConnections;
-        let of_balance = is_proxied.then_some(DataFormatRequirement {
-            format: Format::SERVICE_TRAFFIC,
-            feature: "services that balance by least connections",
-        });
-        let of_paths =
-            crate::route::wants_raw_path(&self.labels).then_some(DataFormatRequirement {
-                format: Format::RAW_PATHS,
-                feature: "routes with raw paths",
-            });
-        of_families.chain(of_durations).chain(of_schedule).chain(of_balance).chain(of_paths)
-    }
-
-    /// The data format version that a node's agent must support to act on the service's labels.
-    #[must_use]
-    pub fn minimum_agent_for_labels(&self) -> Format {
-        LabelFamily::used_by(self).map(LabelFamily::minimum_agent).max().unwrap_or_default()
-    }
 }
 
 #[cfg(test)]

@@ -110,7 +110,7 @@ impl Node {
         self.description.as_ref().is_some_and(|it| it.tunnel.is_some())
     }
 
-    /// Whether the node's agent has reported that it supports a feature of data format version 5 or later.
+    /// Whether the node's agent has reported that it supports a feature.
     #[must_use]
     pub fn agent_supports(&self, feature: super::Format) -> bool {
         let reported = self.description.as_ref().and_then(|it| it.agent_format);

@@ -5,23 +5,38 @@ use crate::secret::reference::SecretOrConfigReference;
 use crate::service::TaskTemplate;
 use crate::{Format, ServiceSpec};
 
-impl Format {
-    #[doc(hidden)]
-    #[deprecated(note = "use `SLOT_COMMANDS`")]
-    pub const PLACES: Self = Self::SLOT_COMMANDS;
-    #[doc(hidden)]
-    #[deprecated(note = "use `CERTIFICATE_RENEWALS`")]
-    pub const RETURNS: Self = Self::CERTIFICATE_RENEWALS;
-    #[doc(hidden)]
-    #[deprecated(note = "use `NODE_ADDRESSES`")]
-    pub const VISITORS: Self = Self::NODE_ADDRESSES;
-    #[doc(hidden)]
-    #[deprecated(note = "use `LISTENING_PORTS`")]
-    pub const LISTENS: Self = Self::LISTENING_PORTS;
-    #[doc(hidden)]
-    #[deprecated(note = "use `AUXILIARY_CONTAINERS`")]
-    pub const COMPANIONS: Self = Self::AUXILIARY_CONTAINERS;
+macro_rules! features_of_every_cluster {
+    ($($format:literal: $($name:ident)*;)*) => {
+        impl Format {
+            $($(
+                #[doc(hidden)]
+                #[deprecated(note = "every supported cluster has this feature")]
+                pub const $name: Self = Self($format);
+            )*)*
+        }
+    };
+}
 
+features_of_every_cluster! {
+    2: ROTATION POLICY;
+    3: LINKS LASTING_UPDATES CERTIFICATE_RENEWALS USAGE ALERTS RETURNS;
+    4: DEVICES SLOT_COMMANDS RESTARTS START_PERIOD CLAIMS ACCESS AUDIT LOCAL_IMAGES NODE_ADDRESSES LISTENING_PORTS
+       TUNNELS SCHEDULES AUXILIARY_CONTAINERS NETWORK_RULES DUAL_NETWORKS NAT TASK_LABELS PLACES VISITORS LISTENS
+       COMPANIONS;
+    5: DATA_SETS EVICTIONS INSTANCE_IDS NODE_ALARMS IMAGE_VOLUMES CONNECTIVITY EXTENDED_DURATIONS EXTENDED_SCHEDULES
+       HOST_TIME_ZONES OIDC_SCOPES ONE_OFF_TASKS STACK_LIMITS AUTHORSHIP ROUTE_CLAIMS AGENT_FORMATS SUBPATHS EXEC_GRANTS
+       IMAGE_MOUNTS STACK_HISTORY ADMISSION_WEBHOOKS GIT_SOURCES DASHBOARD_ROUTE DEVICE_ASSIGNMENTS CLUSTER_VOLUMES
+       VOLUME_FAILOVER SERVICE_TRAFFIC;
+    6: UNMOUNTED_DATA RESTRICTED_IMAGES RAW_PATHS GIT_REPAIRS CSI_FENCING CSI_DEFAULT_TOPOLOGY FAILOVER_FENCING_TIME
+       VOLUME_LINEAGE ONE_TO_ONE_NAT INGRESS_NODES;
+    7: REPLACEMENT_HOLDS EXPLICIT_HEARTBEAT VOLUME_LEASES CLOCK_CORRECTIONS NODE_SOCKET OPEN_OWN_HOST UNUSABLE_NETWORKS
+       DELETED_VOLUMES;
+    8: SLOW_HEARTBEATS DEGRADATION_KINDS SILENT_NODE_PROBES LEASE_WATCHDOG STANDBY_WITHDRAWAL FENCING_EXEMPTIONS
+       RETAINED_FAILURES SENT_POSITIONS VOLUME_ADOPTION ROLE_MOUNTS DENIED_ROLLBACKS CHECK_OUTPUT NOTIFICATIONS
+       STACK_VARIABLES PAUSED_HOSTS DATABASE_PRESETS STACK_PERMISSIONS GIT_PROGRESS;
+}
+
+impl Format {
     #[doc(hidden)]
     #[deprecated(note = "use `reported`")]
     #[must_use]
@@ -62,5 +77,13 @@ impl ServiceSpec {
     #[deprecated(note = "use `secret_and_config_references`")]
     pub fn payload_references(&self) -> impl Iterator<Item = SecretOrConfigReference> {
         self.secret_and_config_references()
+    }
+}
+
+#[doc(hidden)]
+impl ServiceSpec {
+    #[deprecated(note = "use `has_schedule`")]
+    pub fn runs_by_clock(&self, format: Format) -> bool {
+        format.has(Format(4)) && self.has_schedule()
     }
 }

@@ -47,7 +47,6 @@ pub use forward_auth::unrouted_auth_services;
 pub use health_check::PoolHealthCheck;
 pub use host_owners::host_ranks;
 pub use listener::ProxyListener;
-pub(crate) use native::wants_raw_path;
 pub use native::{ROUTE, ROUTE_PAGE, ROUTE_PORT};
 pub use owner::TraefikLabelOwner;
 pub use response_timeout::{DEFAULT_RESPONSE_TIMEOUT, write_response_timeout};

@@ -6,7 +6,7 @@ use swarm_domain::backup::name::BackupName;
 use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::volume::{BackupState, short_duration, volume_name};
-use swarm_domain::{Format, Node, Task, TaskState, Timestamp};
+use swarm_domain::{Node, Task, TaskState, Timestamp};
 use swarm_state::State;
 
 use super::alarm::{Alarm, AlarmName};
@@ -61,10 +61,7 @@ fn of_task(state: &State, task: &Task, now: Timestamp, zones: &TimeZoneDatabase)
         let held = node.volumes().iter().find(|it| it.name == volume);
         let BackupState { last, error } = held.map(|it| it.backup.clone()).unwrap_or_default();
         let used = state.claims_on(node.id, &volume).map(|it| it.since).min();
-        let text = if plan.preset().is_some() && !node.agent_supports(Format::DATABASE_PRESETS) {
-            let (host, version) = (name_of(node), Format::DATABASE_PRESETS.version());
-            format!("the backup preset {} needs version {version}: upgrade {host}", plan.dump)
-        } else if !error.is_empty() {
+        let text = if !error.is_empty() {
             format!(
                 "the backup failed on {}: {error}; it is retried every 5 minutes",
                 name_of(node)

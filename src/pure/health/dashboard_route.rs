@@ -1,9 +1,9 @@
 //! Finds the nodes whose reverse proxies cannot serve the published dashboard.
 
+use swarm_domain::Node;
 use swarm_domain::node::Reachability;
 use swarm_domain::route::RouteDiagnostic;
 use swarm_domain::route::dashboard::DASHBOARD_SERVICE;
-use swarm_domain::{Format, Node};
 use swarm_state::State;
 
 use super::name_of;
@@ -30,9 +30,7 @@ pub(super) fn notes(state: &State) -> Vec<RouteDiagnostic> {
 
 fn obstacle(node: &Node) -> Option<&'static str> {
     let mut taken = node.description.as_ref()?.taken_ports.values();
-    if !node.agent_supports(Format::DASHBOARD_ROUTE) {
-        Some("the node runs a release that cannot serve the dashboard: upgrade the node")
-    } else if taken.any(|ports| ports.contains("443/tcp")) {
+    if taken.any(|ports| ports.contains("443/tcp")) {
         Some("another program listens on the node's port 443: stop that program")
     } else {
         None

@@ -31,7 +31,7 @@ pub(super) fn problem(
     now: Timestamp,
     zones: &TimeZoneDatabase,
 ) -> Option<String> {
-    let spec = state.current_spec(service).filter(|it| it.runs_by_clock(state.format()))?;
+    let spec = state.current_spec(service).filter(|it| it.has_schedule())?;
     let (log, name) = (&service.cron_history, &service.name);
     let hanging = log.active_runs().find(|run| run.skipped > 1).map(|run| {
         let (began, count) = (run.began.brief(), run.skipped);
@@ -95,8 +95,7 @@ mod tests {
             labels,
             ..Default::default()
         };
-        let (service, version) =
-            Service::create(ServiceId::from_bytes([1; 16]), spec, Format::NEWEST);
+        let (service, version) = Service::create(ServiceId::from_bytes([1; 16]), spec);
         let told = |runs: Vec<CronJobRun>, minutes: u64| {
             let cron_history = CronJobHistory {
                 last_scheduled: Timestamp(60 * MINUTE),

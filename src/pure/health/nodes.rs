@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swarm_domain::Timestamp;
 use swarm_domain::cluster::alert::AlertSubject;
 use swarm_domain::node::{Node, Reachability};
 use swarm_domain::text::advice::CommandHost::ThatNode;
+use swarm_domain::{Format, Timestamp};
 use swarm_state::references::removal_command;
 
 use super::alarm::{Alarm, AlarmName, local_alarms};
@@ -67,6 +67,16 @@ pub fn raised_alarms_of_node(
 fn node_status_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
     let subject = name_of(node);
     let is_down = node.status.reachability == Reachability::Unreachable;
+    let last_format = node.description.as_ref().and_then(|it| it.agent_format).map(Format);
+    if is_down && last_format.is_some_and(|it| it.check_supported().is_err()) {
+        let text = format!(
+            "this node is unreachable, and last ran a version that the managers refuse: install version {} on it, and start its \
+             daemon; if it is permanently lost, run `{}`",
+            Format::NEWEST.version(),
+            removal_command(node, &node.id.to_string())
+        );
+        return Some(Alarm { name: AlarmName::NodeDown, subject, text });
+    }
     if node.is_voter() && !node.is_heard_as_manager() {
         let text = format!(
             "this manager is unreachable{}: check its machine, its daemon (`swarm status` \

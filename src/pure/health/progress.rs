@@ -61,7 +61,7 @@ pub(super) fn progress_of_tasks<'a>(
         nodes.map(|node| Slot::Node(node.id)).collect()
     });
     let mut progress = ReplicaCounts::new(&spec.mode, &slots, &states);
-    if service.is_idle_cron_job(spec, state.format()) {
+    if service.is_idle_cron_job(spec) {
         progress.wanted = 0;
     }
     (progress, states)

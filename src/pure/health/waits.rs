@@ -199,7 +199,7 @@ impl<'a> WaitingService<'a> {
             | Reason::Platform(_)
             | Reason::DevicesMissing(_)
             | Reason::MissingSpreadLabel(_)
-            | Reason::Release => Outlook::NeedsOperator,
+            | Reason::Encryption => Outlook::NeedsOperator,
         }
     }
 

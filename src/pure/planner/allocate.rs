@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use swarm_domain::service::EndpointMode;
 use swarm_domain::task::TaskAddress;
-use swarm_domain::{Format, Meta, NetworkId, NetworkNode, NodeId, TaskState};
+use swarm_domain::{Meta, NetworkId, NetworkNode, NodeId, TaskState};
 
 use super::addresses::{free_count, next};
 use super::pass::PlanningPass;
@@ -129,7 +129,7 @@ fn virtual_ips(
 ) -> Result<(), String> {
     // A service that is being removed keeps its virtual IP until its tasks have stopped, so that clients with the old
     // address reach no other service.
-    if plan.service.removing || !pass.format().has(Format::NETWORKS) {
+    if plan.service.removing {
         return Ok(());
     }
     let facts = plan.facts(pass, plan.service.current);

@@ -35,16 +35,15 @@ pub(super) struct PlannedVolumeClaims {
     /// The volume claims (records of which node holds a replica's volume) that this run of the planner has changed;
     /// `None` for those that it deletes.
     touched: BTreeMap<ClaimId, Option<Arc<VolumeClaim>>>,
-    format: Format,
 }
 
 impl PlannedVolumeClaims {
     pub(super) fn new(view: &View) -> Self {
-        Self { table: view.claim_table.clone(), touched: BTreeMap::new(), format: view.format() }
+        Self { table: view.claim_table.clone(), touched: BTreeMap::new() }
     }
 
     fn put(&mut self, claim: VolumeClaim) {
-        let claim = Arc::new(claim.in_format(self.format));
+        let claim = Arc::new(claim);
         self.table.insert(Arc::clone(&claim));
         self.touched.insert(claim.id, Some(claim));
     }
@@ -302,7 +301,7 @@ fn join(claim: &mut VolumeClaim, copy: &CurrentVolumeCopy) {
 /// Fills in the missing fields of a volume claim (the record of which node holds a replica's volume) that was stored in
 /// an earlier data format version.
 fn upgrade_claim(pass: &mut PlanningPass<'_>, claim: &VolumeClaim) {
-    if claim.role.is_some() || !pass.view.format().has(Format::DATA_SETS) {
+    if claim.role.is_some() {
         return;
     }
     let data = pass.data();

@@ -10,7 +10,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty};
 use swarm_domain::volume::data_set::VolumeDataOrigin;
 use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
-use swarm_domain::{Format, NodeId, Service, ServiceSpec, Task, TaskState};
+use swarm_domain::{NodeId, Service, ServiceSpec, Task, TaskState};
 use swarm_state::volumes::copies::VolumeOwnershipLookup;
 
 use super::facts::SpecVersionSchedulingInfo;
@@ -26,10 +26,8 @@ pub(super) fn has_volumes(
 ) -> bool {
     let view = pass.view;
     let mut versions = view.specs.range((service.id, 0)..=(service.id, u64::MAX));
-    view.format().has(Format::CLAIMS)
-        && (versions.any(|(_, version)| !version.spec.tied_sources(&current.labels).is_empty())
-            || !view.claims.is_empty()
-                && view.claim_table.of_service(&service.name).next().is_some())
+    versions.any(|(_, version)| !version.spec.tied_sources(&current.labels).is_empty())
+        || !view.claims.is_empty() && view.claim_table.of_service(&service.name).next().is_some()
 }
 
 /// The volumes that bind a task to a node.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use swarm_domain::node::Availability;
 use swarm_domain::service::policy::RestartCondition;
-use swarm_domain::{Format, Node, NodeId, ServiceSpec, Task, TaskState};
+use swarm_domain::{Node, NodeId, ServiceSpec, Task, TaskState};
 use swarm_state::cluster_volumes::successors::SuccessorVolumes;
 
 use super::cluster_volumes;
@@ -33,9 +33,6 @@ pub(super) fn changes_eligibility(before: &Node, now: &Node) -> bool {
 }
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
-    if !pass.format().has(Format::FENCING_EXEMPTIONS) {
-        return;
-    }
     let mut volumes = SuccessorVolumes::new(pass.view);
     for plan in plans.iter_mut().filter(|it| concerns(&it.spec) && !it.spec.is_one_off()) {
         for index in 0..plan.members.len() {
@@ -58,7 +55,6 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
 fn can_change(pass: &PlanningPass<'_>, task: &Task, node: &Node) -> bool {
     task.status.state == TaskState::Running
         && pass.nodes.is_reachable(node.id)
-        && node.agent_supports(Format::FENCING_EXEMPTIONS)
         && node.confirms_exemption(task.id) == task.is_fencing_exempt
 }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_domain::cluster::ingress::IngressNodes;
 use swarm_domain::route::TraefikLabelOwner;
-use swarm_domain::{Format, Meta, NetworkId, NetworkNode, NodeId, TaskId, TaskState};
+use swarm_domain::{Meta, NetworkId, NetworkNode, NodeId, TaskId, TaskState};
 use swarm_state::network::ingress::has_protected_ports;
 use swarm_state::{ObjectKey, View};
 
@@ -54,7 +54,7 @@ impl<'a> IngressMembers<'a> {
 /// Allocates per-node gateway IP addresses in overlay networks. Nodes that have just received tasks come first, using the
 /// addresses that were reserved for them. Then the ingress nodes get gateways in the ingress networks.
 pub(super) fn allocate_gateways(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
-    if !pass.format().has(Format::NETWORKS) || pass.has_one_network() {
+    if pass.has_one_network() {
         return;
     }
     let mut exhausted = BTreeSet::new();
@@ -73,7 +73,7 @@ pub(super) fn allocate_gateways(pass: &mut PlanningPass<'_>, plans: &mut [Servic
 }
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) {
-    if !pass.format().has(Format::NETWORKS) || pass.has_one_network() {
+    if pass.has_one_network() {
         return;
     }
     let ingress = ingress_networks(pass, plans);

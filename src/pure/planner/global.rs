@@ -19,7 +19,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if !plan.spec.mode.is_per_node() || plan.service.removing {
         return;
     }
-    if plan.service.is_cron_job(&plan.spec, pass.format()) {
+    if plan.service.is_cron_job(&plan.spec) {
         let open = plan.service.cron_history.active_runs().map(|run| (run.number, Some(run.began)));
         return open
             .collect::<Vec<_>>()

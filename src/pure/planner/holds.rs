@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use swarm_domain::node::outage::ReplacementHold;
 use swarm_domain::node::{NodeStatus, Reachability, Role};
-use swarm_domain::{Format, Node, Task, TaskState, Timestamp};
+use swarm_domain::{Node, Task, TaskState, Timestamp};
 
 use super::TermStart;
 use super::pass::PlanningPass;
@@ -107,9 +107,6 @@ fn has_reachable_replica(pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool {
 }
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, changes: &LivenessChanges) {
-    if !pass.format().has(Format::REPLACEMENT_HOLDS) {
-        return;
-    }
     if !changes.returned.is_empty() {
         renew_after_return(pass, changes);
     }

@@ -9,7 +9,7 @@ use swarm_domain::node::{Availability, Reachability};
 use swarm_domain::service::responses::ResponseCheckState;
 use swarm_domain::service::versions::ServiceVersionHealth;
 use swarm_domain::service::{EndpointMode, UpdateState, VersionNumber};
-use swarm_domain::{Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState};
+use swarm_domain::{Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState};
 
 use super::data::has_volumes;
 use super::pass::{NodeSummary, PlanningPass};
@@ -79,7 +79,7 @@ impl<'a> IdleServiceDetector<'a> {
 
 /// Whether a service already has all its virtual IPs and published ports allocated.
 fn has_addresses(pass: &PlanningPass<'_>, service: &Service, spec: &ServiceSpec) -> bool {
-    let has_own = pass.format().has(Format::NETWORKS) && spec.endpoint_mode() == EndpointMode::Vip;
+    let has_own = spec.endpoint_mode() == EndpointMode::Vip;
     let has_virtual_ips = if has_own && spec.cluster_networks().next().is_some() {
         service.virtual_ips.iter().map(|it| it.network).eq(pass.view.networks_of(spec))
     } else {

@@ -39,7 +39,7 @@ mod tests {
     use swarm_domain::service::instance::{
         ExternalInstance, InstanceHealth, InstanceHealthCheckReport, Registration,
     };
-    use swarm_domain::{Format, Nanos, Service, Timestamp};
+    use swarm_domain::{Nanos, Service, Timestamp};
     use swarm_state::View;
     use swarm_state::fixtures::{commit, create, service_id, small};
 
@@ -58,7 +58,7 @@ mod tests {
         let (at, check) = said.read().unwrap();
         let check = check.unwrap();
         let first = ExternalInstance::new(at, said, Timestamp(1));
-        let (service, version) = Service::external(service_id(2), first, Format::NEWEST);
+        let (service, version) = Service::external(service_id(2), first);
         commit(&mut state, vec![create(service), create(version)]).0.unwrap();
         let start = state.clock;
         let mut pass = |seconds, found: &[Result<(), String>]| {

@@ -23,7 +23,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if plan.spec.is_one_off() {
         return;
     }
-    if plan.service.is_cron_job(&plan.spec, pass.format()) {
+    if plan.service.is_cron_job(&plan.spec) {
         return cron::decide(pass, plan);
     }
     if run.started_at.0 == 0 {

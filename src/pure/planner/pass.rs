@@ -253,11 +253,7 @@ impl<'a> PlanningPass<'a> {
     pub(super) fn restarts_after(&self, task: &Task) -> CrashLoopState {
         let version = self.view.spec(task.service, task.spec);
         let has_worked = version.is_some_and(|it| is_finished_run(&it.spec, task));
-        if self.format().has(Format::RESTARTS) && !has_worked {
-            task.restarts_after()
-        } else {
-            CrashLoopState::default()
-        }
+        if !has_worked { task.restarts_after() } else { CrashLoopState::default() }
     }
 
     /// Removes a node, so that the later steps of this planning pass no longer see it.
@@ -319,7 +315,7 @@ impl<'a> PlanningPass<'a> {
             let expect = Precondition::At(plan.service.meta.revision);
             batches.put(Object::Service(Arc::clone(&plan.service)), expect);
             let version = restored.iter().find(|it| it.service == plan.service.id);
-            batches.audit(version.and_then(|it| self.view.rollback_record(&plan.service, it)));
+            batches.audit(version.map(|it| self.view.rollback_record(&plan.service, it)));
         }
         // Deletions come first, because a slot may get a new volume claim that replaces a deleted one.
         for claim in self.claims.deleted(self.view) {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use swarm_domain::service::{PortConfig, Protocol};
-use swarm_domain::{Format, Service, ServiceId, ServiceSpec};
+use swarm_domain::{Service, ServiceId, ServiceSpec};
 
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
@@ -16,9 +16,6 @@ use super::service_plan::ServicePlan;
 const DYNAMIC_PORT_RANGE: RangeInclusive<u16> = 30_000..=32_767;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
-    if !pass.format().has(Format::NETWORKS) {
-        return;
-    }
     let mut taken = None;
     for index in 0..plans.len() {
         if is_allocated(&plans[index].service, &plans[index].spec) {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::service::VersionNumber;
-use swarm_domain::{Format, Task, TaskId, TaskState, Timestamp};
+use swarm_domain::{Task, TaskId, TaskState, Timestamp};
 
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
@@ -33,7 +33,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) -> Vec
     let view = pass.view;
     let stored: Vec<_> = view.all_tasks_of(plan.service.id).filter(|it| it.is_retained).collect();
     let failed = || plan.members.iter().filter(|it| it.summary.state == TaskState::Failed);
-    let is_supported = view.format().has(Format::RETAINED_FAILURES) && !plan.spec.is_internal();
+    let is_supported = !plan.spec.is_internal();
     if stored.is_empty() && !(is_supported && failed().any(|it| it.deleted)) {
         return Vec::new();
     }

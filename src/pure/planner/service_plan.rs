@@ -11,7 +11,7 @@ use swarm_domain::service::versions::TaskSpecDifference;
 use swarm_domain::task::eviction::EvictionReason;
 use swarm_domain::task::{CrashLoopState, Slot};
 use swarm_domain::{
-    Format, Meta, NodeId, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus, Timestamp,
+    Meta, NodeId, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus, Timestamp,
 };
 use swarm_state::ObjectKey;
 
@@ -377,7 +377,7 @@ impl ServicePlan {
     ) {
         let was_placed = self.members[member].is_live() && self.members[member].node().is_some();
         self.raise_desired_state(pass, member, TaskState::Shutdown);
-        if was_placed && pass.view.format().has(Format::EVICTIONS) {
+        if was_placed {
             // The reason is part of the change of the desired state, which does not conflict with status reports.
             Arc::make_mut(&mut self.members[member].task).eviction = Some(why);
         }

@@ -161,16 +161,6 @@ impl Assignments {
         AssignmentDiff { from: earlier.map(|it| it.position), to: self.position, ..diff }
     }
 
-    /// Replaces the incremental endpoint changes in a diff with whole endpoint sets, for agents of older releases that do
-    /// not support them.
-    #[must_use]
-    pub fn with_full_endpoint_sets(&self, mut diff: AssignmentDiff) -> AssignmentDiff {
-        let changed = std::mem::take(&mut diff.endpoints).into_iter();
-        let keys = changed.map(|it| AssignmentItemKey::Endpoints(it.network, it.service));
-        diff.put.extend(keys.filter_map(|key| self.shared.item(&key)));
-        diff
-    }
-
     /// Returns a node's assignments, labelled with the Raft log position of its `earlier` assignments. This is used when
     /// nothing has changed for the node since its agent received the earlier assignments.
     #[must_use]

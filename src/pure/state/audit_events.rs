@@ -15,7 +15,7 @@ use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::cluster_image::ClusterImage;
 use swarm_domain::container::{Mount, MountKind};
 use swarm_domain::service::PortConfig;
-use swarm_domain::{Cluster, Format, Service, ServiceId, ServiceSpec, SpecVersion};
+use swarm_domain::{Cluster, Service, ServiceId, ServiceSpec, SpecVersion};
 
 use self::changed_fields::{differences, json};
 use super::{Change, Object, ObjectKey, Precondition, State};
@@ -31,13 +31,13 @@ impl State {
 
     /// The audit record of an automatic rollback, which gives a service this new version.
     #[must_use]
-    pub fn rollback_record(&self, service: &Service, version: &Arc<SpecVersion>) -> Option<Change> {
+    pub fn rollback_record(&self, service: &Service, version: &Arc<SpecVersion>) -> Change {
         let object = Object::SpecVersion(Arc::clone(version));
         let changes = &[Change::Put { object, expect: Precondition::Absent }];
         let update = AuditEventBuilder { state: self, changes }.service(service);
         let [who, action, result] = ["swarm", "rollback", "done"].map(str::to_owned);
         let text = AuditEvent { who, action, result, ..update }.to_text();
-        self.format().has(Format::AUDIT).then_some(Change::Note { text })
+        Change::Note { text }
     }
 }
 

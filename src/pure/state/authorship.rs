@@ -7,7 +7,7 @@ use std::sync::Arc;
 use swarm_domain::access::ChangeAuthorRole;
 use swarm_domain::admission::volume_limits;
 use swarm_domain::network::rule::{NetworkRule, PolicyDecision};
-use swarm_domain::{Format, Service, ServiceSpec, SpecVersion};
+use swarm_domain::{Service, ServiceSpec, SpecVersion};
 
 use super::{Change, Object, State};
 
@@ -21,7 +21,7 @@ impl State {
     /// The network policy rules of a service that an admin set. Rules that earlier releases stored count as an admin's.
     #[must_use]
     pub fn admin_rules_of(&self, service: &Service) -> Vec<NetworkRule> {
-        let spec = self.current_spec(service).filter(|_| self.format().has(Format::AUTHORSHIP));
+        let spec = self.current_spec(service);
         let rules = spec.map(|spec| stored_rules(service, spec)).unwrap_or_default();
         // A canary's label may hold a copy of its primary service's rules.
         let own = rules.into_iter().filter(|rule| rule.owning_service() == service.name);
@@ -46,9 +46,6 @@ impl State {
         author: ChangeAuthorRole,
         changes: &mut [Change],
     ) -> Result<(), String> {
-        if !self.format().has(Format::AUTHORSHIP) {
-            return Ok(());
-        }
         let mut versions = Vec::new();
         for change in changes.iter_mut() {
             if let Change::Put { object: Object::SpecVersion(version), .. } = change

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use swarm_domain::container::Mount;
 use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::volume::{ReportedVolume, options_digest};
-use swarm_domain::{Format, Labels, Node, NodeId, ServiceSpec, Task, TaskState, VolumeClaim};
+use swarm_domain::{Labels, Node, NodeId, ServiceSpec, Task, TaskState, VolumeClaim};
 
 use super::State;
 
@@ -49,7 +49,7 @@ impl State {
         let is_fenced =
             |it: &&Arc<Task>| it.is_live() && self.fencing_of(it) == Some(FencingMode::Leader);
         let tasks: Vec<_> = self.tasks_on(node.id).filter(is_fenced).map(|it| it.id).collect();
-        if tasks.is_empty() || !self.format().has(Format::FENCING_EXEMPTIONS) {
+        if tasks.is_empty() {
             return None;
         }
         let mut node = node.clone();

@@ -51,8 +51,7 @@ impl State {
     /// Returns cluster time for a new leader whose wall clock shows `wall`.
     #[must_use]
     pub fn time_of_new_term(&self, wall: Timestamp) -> Timestamp {
-        let is_doubtful = self.format().has(Format::CLOCK_CORRECTIONS)
-            && wall.since(self.clock) > MAX_PLAUSIBLE_OUTAGE;
+        let is_doubtful = wall.since(self.clock) > MAX_PLAUSIBLE_OUTAGE;
         if is_doubtful { self.clock } else { wall.max(self.clock) }
     }
 

@@ -39,7 +39,7 @@ pub fn cluster() -> Cluster {
         volume_restores: Vec::new(),
         default_network: network_id(1),
         data_path_port: 4789,
-        format: swarm_domain::Format::FIRST,
+        format: swarm_domain::Format::OLDEST,
         autolock: swarm_domain::Autolock::default(),
         trust: swarm_domain::cluster::TrustBundle::default(),
     }

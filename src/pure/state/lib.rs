@@ -39,7 +39,6 @@ mod stack_settings;
 mod timing;
 mod view;
 pub mod volumes;
-mod wide_ids;
 
 pub use crate::images::records::ClusterImagePlatforms;
 pub use crate::network::addresses::IpAddressOwner;

@@ -101,7 +101,7 @@ impl State {
     /// Whether a service is a job without a schedule, or has completed and is not restarted.
     pub(crate) fn runs_once(&self, service: &Service, spec: &ServiceSpec) -> bool {
         if spec.mode.is_job() {
-            return !spec.runs_by_clock(self.format());
+            return !spec.has_schedule();
         }
         let states = || self.tasks_of(service.id).map(|task| task.status.state);
         spec.restart_policy().condition.unwrap_or_default() != RestartCondition::Any

@@ -11,10 +11,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use swarm_domain::cluster::timing::Timing;
-use swarm_domain::{Format, RaftId, Timestamp};
+use swarm_domain::{Cluster, Format, Meta, RaftId, Timestamp};
 use swarm_env::{AsyncTaskScope, Env};
+use swarm_planner::{LeaderObservations, ObjectsToReplan};
 use swarm_raft::{CompactionPolicy, PeerError, PeerTransport, RaftPeer, RaftSettings, archive};
-use swarm_state::View;
+use swarm_state::{Object, State, View};
 use swarm_wire::manager::{ProposeReply, ProposeRequest};
 
 /// State directories, each with the commit whose binary wrote it, and the format of its state.
@@ -65,6 +66,32 @@ fn holds(view: &View, format: Format, replicas: u64) {
     assert_eq!(view.managers().count(), 1);
 }
 
+/// All objects, with the cluster's format and revision blanked.
+fn objects(view: &View) -> Vec<Object> {
+    let blanked = |object| match object {
+        Object::Cluster(it) => {
+            let (format, meta) = (Format::FIRST, Meta::default());
+            Object::Cluster(Arc::new(Cluster { format, meta, ..Cluster::clone(&it) }))
+        }
+        other => other,
+    };
+    view.objects().map(blanked).collect()
+}
+
+/// The first plan of this release applies, stops no task, and gives the service what its format may have lacked.
+fn plans_without_loss(view: &View, release: &str) {
+    let observed =
+        LeaderObservations { now: view.clock, leader_since: view.clock, ..Default::default() };
+    let mut state = State::clone(view);
+    for batch in swarm_planner::plan(view, &observed, &ObjectsToReplan::All).changes {
+        swarm_state::fixtures::commit(&mut state, batch).0.unwrap();
+    }
+    for task in view.tasks.values().filter(|it| it.is_live()) {
+        assert!(state.task(task.id).is_some_and(|it| it.is_live()), "{release}: {task:?}");
+    }
+    assert!(!state.service_named("web").unwrap().virtual_ips.is_empty(), "{release}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn state_directories_of_earlier_releases_are_opened() {
     for (release, format, tar) in FIXTURES {
@@ -81,12 +108,15 @@ async fn state_directories_of_earlier_releases_are_opened() {
         let limit = Duration::from_secs(30);
         env.clock.timeout(limit, leadership.wait_for(|now| now.is_self)).await.unwrap().unwrap();
         member.store().propose(None, Vec::new(), limit).await.unwrap();
-        holds(&member.store().view(), format, 3);
+        let raised = format.max(Format::OLDEST);
+        holds(&member.store().view(), raised, 3);
+        assert_eq!(objects(&member.store().view()), objects(&salvaged.view), "{release}");
+        plans_without_loss(&member.store().view(), release);
         let before = salvaged.last;
         member.shutdown().await;
         let again = swarm_raft::salvage(&at(), &env, &scope).await.unwrap();
         assert!(again.last > before, "{release}: it was written to");
-        holds(&again.view, format, 3);
+        holds(&again.view, raised, 3);
 
         let backup = std::fs::read(dir.path().join("backup.swarm")).unwrap();
         let (summary, state) = archive::read(&backup, PASSPHRASE).unwrap();

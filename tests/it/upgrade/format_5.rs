@@ -214,13 +214,13 @@ fn a_node_stores_its_image_prefetches() {
 }
 
 #[test]
-fn only_a_node_that_stores_its_agents_format_supports_subpaths() {
+fn a_node_stores_its_agents_format() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "node").unwrap();
     let Object::Node(node) = object else { panic!("not a node") };
     let mut node = (*node).clone();
-    assert!(!node.agent_supports(swarm_domain::Format::SUBPATHS));
+    assert!(!node.agent_supports(swarm_domain::Format(5)));
     node.description.as_mut().unwrap().agent_format = Some(5);
-    assert!(node.agent_supports(swarm_domain::Format::SUBPATHS));
+    assert!(node.agent_supports(swarm_domain::Format(5)));
     let object = Object::Node(Arc::new(node));
     let bytes = encode_object(&object);
     assert!(String::from_utf8_lossy(&bytes).contains(r#""AgentFormat":5"#));

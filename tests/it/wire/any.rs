@@ -278,7 +278,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
             volume_restores: Vec::new(),
             default_network,
             data_path_port,
-            format: swarm_domain::Format::FIRST,
+            format: swarm_domain::Format::OLDEST,
             autolock: swarm_domain::Autolock {
                 generation: worker_token,
                 key: (prefix > 9).then(|| swarm_domain::UnlockKey::new([prefix; 32])),

@@ -151,7 +151,8 @@ mod tests {
             serve(&listener)
         );
         assert_eq!(posted, Ok(()));
-        let others = [concat!(env!("CARGO_MANIFEST_DIR"), "/../../managers/api/tests/next-root.pem")];
+        let others =
+            [concat!(env!("CARGO_MANIFEST_DIR"), "/../../managers/api/tests/next-root.pem")];
         let (posted, ()) = tokio::join!(
             send(&env, request(), WebhookFormat::Json, TrustedRoots::Files(&others)),
             serve(&listener)

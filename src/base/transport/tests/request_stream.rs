@@ -1,6 +1,4 @@
-//! Requests and responses over one stream: the choice of stream or unary call, the order, and the end of a stream.
-
-use std::sync::atomic::AtomicBool;
+//! Requests and responses over one stream: their order, and the end of a stream.
 
 use bytes::Bytes;
 use swarm_wire::manager::raft_client::RaftClient;
@@ -44,8 +42,6 @@ impl Clock for ManualClock {
 #[derive(Clone, Debug, Default)]
 struct Echo {
     clock: Arc<ManualClock>,
-    /// Whether the server acts like a release without the stream.
-    is_old: Arc<AtomicBool>,
     streams: Arc<AtomicU64>,
     calls: Arc<AtomicU64>,
     go_on: Arc<Notify>,
@@ -77,9 +73,6 @@ impl Raft for Echo {
         request: Request<Streaming<RaftMessage>>,
     ) -> Result<Response<Self::HeartbeatsStream>, Status> {
         self.streams.fetch_add(1, Ordering::SeqCst);
-        if self.is_old.load(Ordering::SeqCst) {
-            return Err(Status::permission_denied("there is no such call"));
-        }
         let (echo, clock) = (self.clone(), Arc::clone(&self.clock));
         let response = move |request| echo.clone().respond(request);
         Ok(Response::new(serve_requests(request.into_inner(), clock, response)))
@@ -115,7 +108,7 @@ struct EchoCalls {
 }
 
 #[async_trait]
-impl StreamingOrUnaryRpcClient for EchoCalls {
+impl StreamingRpcClient for EchoCalls {
     type Request = RaftMessage;
     type Reply = RaftMessage;
 
@@ -127,12 +120,6 @@ impl StreamingOrUnaryRpcClient for EchoCalls {
             .heartbeats(requests)
             .await
     }
-
-    async fn call(&self, request: RaftMessage) -> Result<Response<RaftMessage>, Status> {
-        RaftClient::new(self.channels.channel_for(self.addr, TrafficClass::Raft))
-            .append(request)
-            .await
-    }
 }
 
 /// An echo server, and a manager that sends requests to it.
@@ -141,7 +128,6 @@ struct Pair {
     echo: Echo,
     channels: ManagerChannelPool,
     addr: SocketAddr,
-    clock: Arc<ManualClock>,
 }
 
 impl Pair {
@@ -161,12 +147,12 @@ impl Pair {
             .server
             .spawn("member", async move { drop(serve(vec![listener], serving, &scope).await) });
         let channels = harness.channels(&harness.identity(2, Role::Manager));
-        Self { harness, echo, channels, addr, clock: Arc::default() }
+        Self { harness, echo, channels, addr }
     }
 
     fn requests(&self) -> RequestStream<EchoCalls> {
         let ways = EchoCalls { channels: self.channels.clone(), addr: self.addr };
-        RequestStream::new(ways, Arc::clone(&self.clock) as Arc<dyn Clock>)
+        RequestStream::new(ways)
     }
 }
 
@@ -236,23 +222,6 @@ async fn broken_stream_loses_no_response() {
     pair.harness.directory.removed.lock().unwrap().clear();
     assert_eq!(ask(&mut requests, 2).await.unwrap(), 2);
     assert_eq!(pair.echo.counts(), (2, 0));
-}
-
-#[tokio::test]
-async fn older_release_gets_unary_calls_until_it_is_upgraded() {
-    let pair = Pair::start(ConnectionLimits::default()).await;
-    let mut requests = pair.requests();
-    pair.echo.is_old.store(true, Ordering::SeqCst);
-    for number in 0..5 {
-        assert_eq!(ask(&mut requests, number).await.unwrap(), number);
-    }
-    assert_eq!(pair.echo.counts(), (1, 5), "it is not asked for the stream every time");
-    pair.echo.is_old.store(false, Ordering::SeqCst);
-    pair.clock.seconds.store(11, Ordering::SeqCst);
-    for number in 0..5 {
-        assert_eq!(ask(&mut requests, number).await.unwrap(), number);
-    }
-    assert_eq!(pair.echo.counts(), (2, 5));
 }
 
 #[tokio::test]

@@ -4,11 +4,9 @@
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use clap::Args;
-use swarm_api_types::errors::ErrorCode;
 use swarm_api_types::one_off::{CONTROL_STREAM, OneOffEvent, RunOneOffRequest, STDIN_STREAM};
-use swarm_client::ApiError;
 use swarm_values::UsageError;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Mutex;
@@ -88,8 +86,7 @@ impl RunOneOffArgs {
             tty: self.tty || !self.no_tty && os::is_interactive() && io::stdout().is_terminal(),
             no_deps: self.no_deps,
         };
-        let connection =
-            ctx.client.run_one_off(service, &request).await.map_err(explain_old_daemon)?;
+        let connection = ctx.client.run_one_off(service, &request).await?;
         let (mut from_daemon, to_daemon) = tokio::io::split(connection);
         wait_for_start(&mut from_daemon, &mut ctx.out).await?;
         let to_daemon = Mutex::new(to_daemon);
@@ -106,17 +103,6 @@ impl RunOneOffArgs {
         };
         let status = if request.tty { terminal::in_raw_mode(session).await } else { session.await };
         RemoteExitStatus::check(status?)
-    }
-}
-
-fn explain_old_daemon(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast_ref::<ApiError>() {
-        Some(refusal) if refusal.code == ErrorCode::UnknownRoute => {
-            anyhow!(
-                "the manager runs an older release of swarm, which has no `swarm run`: upgrade it first"
-            )
-        }
-        Some(_) | None => error,
     }
 }
 

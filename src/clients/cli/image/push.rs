@@ -46,7 +46,7 @@ impl PushImageArgs {
         let Self { image, name, input, quiet } = self;
         let name = name.or_else(|| image.as_deref().map(without_registry));
         let mut destination = name.as_deref().map(parse_destination).transpose()?;
-        push::check_cluster_stores_images(&ctx.client).await?;
+        ctx.client.check_cluster_version().await?;
         let needed =
             platforms::of_nodes(&ctx.client.list_nodes(&FilterArgs::default()).await?, None)?;
         let platforms = if let Some(path) = input {

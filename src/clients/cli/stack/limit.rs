@@ -127,13 +127,7 @@ impl StackLimitArgs {
         if limits != before {
             spec.set_stack_limits(limits.clone());
             spec.check_stack_limits().map_err(UsageError)?;
-            // An older daemon would store the limits as an unknown field, and enforce nothing.
-            let format = ctx.client.cluster_format().await?;
-            anyhow::ensure!(
-                format.is_none_or(|format| format.has(limits.minimum_format())),
-                "cannot limit stack {name} until every manager runs a release that enforces stack \
-                 limits: upgrade the managers, then wait ten minutes"
-            );
+            ctx.client.check_cluster_version().await?;
             ctx.client.update_swarm(cluster.version, &spec, None).await?;
         }
         query.print(&mut ctx.out, [row(&limits)])

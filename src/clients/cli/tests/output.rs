@@ -57,7 +57,11 @@ fn every_command_is_classified_and_has_the_flags_of_its_class() {
     }
     let unknown = classes.keys().filter(|path| !commands.contains_key(**path));
     problems.extend(unknown.map(|path| format!("`swarm {path}` does not exist")));
-    assert!(problems.is_empty(), "see src/clients/cli/tests/commands.txt:\n{}", problems.join("\n"));
+    assert!(
+        problems.is_empty(),
+        "see src/clients/cli/tests/commands.txt:\n{}",
+        problems.join("\n")
+    );
 }
 
 #[test]

@@ -2,10 +2,8 @@
 
 use anyhow::bail;
 use clap::Args;
-use swarm_api_types::errors::ErrorCode;
 use swarm_api_types::volumes::VolumeCreateRequest;
 use swarm_client::extensions::volumes::VolumeOnNode;
-use swarm_client::has_code;
 use swarm_values::UsageError;
 use swarm_values::env::pairs;
 
@@ -66,15 +64,7 @@ pub(super) async fn run(ctx: &mut CommandContext, args: &VolumeCreateArgs) -> an
     if args.cluster.is_set() || cluster::is_csi_plugin(&ctx.client, &args.driver).await {
         return cluster::create(ctx, name, request, &args.cluster).await;
     }
-    let created = match ctx.client.create_volume(name, &request).await {
-        // A manager of an earlier release lacks the route.
-        Err(error) if has_code(&error, ErrorCode::UnknownRoute) => {
-            bail!(
-                "cannot create volume {name}: upgrade the manager, or run `docker volume create` on a node"
-            )
-        }
-        created => created?,
-    };
+    let created = ctx.client.create_volume(name, &request).await?;
     ctx.out.line(name)?;
     ctx.out.note(format_args!("volume {name} is on {}", created.nodes.join(", ")))?;
     Ok(created.warnings.iter().try_for_each(|it| ctx.out.note(format_args!("WARNING: {it}")))?)

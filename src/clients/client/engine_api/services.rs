@@ -1,8 +1,8 @@
 //! The routes below `/services`, `/api/services` and `/api/containers`.
 
 use bytes::Bytes;
+use swarm_domain::ServiceSpec;
 use swarm_domain::service::instance::Registration;
-use swarm_domain::{Format, ServiceSpec};
 
 use crate::filters::FilterArgs;
 use crate::follow::WaitClock;
@@ -93,7 +93,7 @@ impl Client {
         spec: &ServiceSpec,
         registry_auth: Option<&str>,
     ) -> anyhow::Result<reply::CreateResponse> {
-        self.check_device_support(spec).await?;
+        self.check_version_for(spec).await?;
         self.post_for(&ApiPath::new(["services", "create"]), spec, registry_auth).await
     }
 
@@ -115,7 +115,7 @@ impl Client {
         spec: &ServiceSpec,
         options: ServiceUpdateOptions<'_>,
     ) -> anyhow::Result<reply::UpdateResponse> {
-        self.check_device_support(spec).await?;
+        self.check_version_for(spec).await?;
         let route = ApiPath::new(["services", id, "update"])
             .query("version", &version.to_string())
             .flag("rollback", "previous", options.rollback);
@@ -134,20 +134,12 @@ impl Client {
         self.post_for(&route, current, None).await
     }
 
-    /// Rejects requests for CDI devices in a cluster with an older data format. A manager of an earlier release would store
-    /// them as an unknown field, and run the tasks without their devices.
-    pub(crate) async fn check_device_support(&self, spec: &ServiceSpec) -> anyhow::Result<()> {
-        if spec.task_template.device_requests().next().is_none() {
-            return Ok(());
+    /// Checks the cluster's version if a spec has settings that an unsupported one would accept without effect.
+    pub(crate) async fn check_version_for(&self, spec: &ServiceSpec) -> anyhow::Result<()> {
+        let template = &spec.task_template;
+        if template.device_requests().next().is_some() || template.needs_subpath_support() {
+            self.check_cluster_version().await?;
         }
-        anyhow::ensure!(
-            self.cluster_format()
-                .await?
-                .is_none_or(|format| format.has(Format::DEVICE_ASSIGNMENTS)),
-            "service {} requests a GPU or another CDI device, which this cluster's release does not support: upgrade \
-             all managers, then wait ten minutes",
-            spec.name
-        );
         Ok(())
     }
 

@@ -5,7 +5,6 @@ use swarm_api_types::cluster_volumes::{
     ApiClusterVolume, ClusterVolumeAdoption, ClusterVolumeAdoptionRequest,
     ClusterVolumeUpdateRequest, StuckDetachPolicy,
 };
-use swarm_api_types::errors::ErrorCode;
 use swarm_domain::cluster_volume::SnapshotReference;
 use swarm_domain::cluster_volume::spec::VolumeAvailability;
 use swarm_domain::cluster_volume::storage_class::StorageClass;
@@ -35,13 +34,6 @@ fn snapshot_path(reference: &SnapshotReference) -> ApiPath {
 /// Whether the daemon does not know a volume or the route. An earlier release refuses unknown routes to accounts.
 fn is_unknown(error: &anyhow::Error) -> bool {
     error.downcast_ref::<ApiError>().is_some_and(|it| matches!(it.status, 403 | 404))
-}
-
-fn explain_missing_route(error: anyhow::Error) -> anyhow::Error {
-    match crate::has_code(&error, ErrorCode::UnknownRoute) {
-        true => anyhow::anyhow!("the manager's version cannot adopt or forget volumes: upgrade it"),
-        false => error,
-    }
 }
 
 #[doc(hidden)]
@@ -105,7 +97,7 @@ impl Client {
     ) -> anyhow::Result<ClusterVolumeAdoption> {
         let route =
             all().join([request.spec.name.as_str(), "adopt"]).optional_query("importId", id);
-        self.post_for(&route, request, None).await.map_err(explain_missing_route)
+        self.post_for(&route, request, None).await
     }
 
     /// Removes a cluster volume from the cluster, and leaves its data in the storage system.
@@ -116,7 +108,7 @@ impl Client {
     ) -> anyhow::Result<()> {
         let force = if if_stuck == StuckDetachPolicy::Force { "true" } else { "false" };
         let route = all().join([name, "forget"]).query("force", force);
-        self.post_empty(&route).await.map_err(explain_missing_route)
+        self.post_empty(&route).await
     }
 
     /// Sets whether tasks may use a cluster volume.

@@ -4,7 +4,6 @@ use anyhow::Context as _;
 use swarm_api_types::stack_variables::{
     StoredVariable, StoredVariablesResponse, UpdateStoredVariablesRequest,
 };
-use swarm_domain::Format;
 use swarm_domain::stack::variables::{StoredVariables, UnconfirmedVariables};
 
 use crate::{ApiError, ApiPath, Client, explain_unknown_route};
@@ -41,7 +40,12 @@ impl Client {
     ) -> anyhow::Result<(StoredVariables, UnconfirmedVariables)> {
         let StoredVariablesResponse { variables: listed, unconfirmed } =
             match self.get(&path(stack)).await {
-                Err(error) if self.lacks_stored_variables(&error).await => {
+                // Docker Swarm has no such route, and not every role may read it.
+                Err(error)
+                    if error
+                        .downcast_ref()
+                        .is_some_and(|it: &ApiError| matches!(it.status, 403 | 404 | 501)) =>
+                {
                     return Ok(Default::default());
                 }
                 response => response?,
@@ -54,17 +58,5 @@ impl Client {
             variables.0.insert(name, value);
         }
         Ok((variables, UnconfirmedVariables(unconfirmed)))
-    }
-
-    /// An older daemon refuses an unknown route to accounts. For admins it asks its engine, which may be down.
-    async fn lacks_stored_variables(&self, error: &anyhow::Error) -> bool {
-        let Some(refusal) = error.downcast_ref::<ApiError>() else { return false };
-        matches!(refusal.status, 403 | 404 | 501)
-            || self
-                .cluster_format()
-                .await
-                .ok()
-                .flatten()
-                .is_some_and(|it| !it.has(Format::STACK_VARIABLES))
     }
 }

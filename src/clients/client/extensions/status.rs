@@ -20,4 +20,9 @@ impl Client {
         let status: StatusResponse = serde_json::from_slice(&self.status_raw().await?)?;
         Ok(status.raft.map(|raft| Format::reported(raft.format)))
     }
+
+    /// Refuses a cluster whose managers are too old for this program. They would store what they do not know, and ignore it.
+    pub async fn check_cluster_version(&self) -> anyhow::Result<()> {
+        Ok(self.cluster_format().await?.map_or(Ok(()), Format::check_supported)?)
+    }
 }

@@ -73,7 +73,7 @@ pub(super) async fn build_images(
         keep_running_images(stack, &containers);
         return Ok(());
     }
-    push::check_cluster_stores_images(session.client).await?;
+    session.client.check_cluster_version().await?;
     let nodes = session.client.list_nodes(&FilterArgs::default()).await?;
     let mut built: Vec<(&BuildSpec, ImagePlatform, SourceImage)> = Vec::new();
     let (mut pushes, mut pushed, mut images) = (Vec::new(), Vec::new(), Vec::new());
@@ -172,7 +172,7 @@ pub(super) async fn plan_images(
 ) -> anyhow::Result<()> {
     let containers = selection::select(session, stack, policy).await?;
     if !containers.is_empty() && policy != BuildPolicy::Never {
-        push::check_cluster_stores_images(session.client).await?;
+        session.client.check_cluster_version().await?;
         let names: Vec<&str> = containers.iter().map(|it| it.name.as_str()).collect();
         session.out.note(format_args!(
             "a deploy builds the images of {} first, and they may change; the plan does not show that",

@@ -3,7 +3,6 @@
 
 use serde_json::json;
 use swarm_api_types::stacks::{DeployChange, DeployCheckRequest, DeployStep, DeployStepRejection};
-use swarm_domain::Format;
 use swarm_manifest::StackFormat;
 
 use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan};
@@ -31,9 +30,9 @@ pub(super) async fn check(
     ensure_no_rejections(stack, plan.format, &response.rejections)?;
     response.warnings.into_iter().for_each(|it| add_warning(plan, &it.name, it.message));
     for spec in plan.changing_steps().filter_map(PlanStep::spec) {
-        client.check_device_support(spec).await?;
+        client.check_version_for(spec).await?;
     }
-    check_subpath_support(stack, plan, client.cluster_format()).await
+    Ok(())
 }
 
 /// Returns the request for the dry run of a plan.
@@ -70,28 +69,6 @@ pub(super) fn ensure_no_rejections(
         lines.is_empty(),
         "stack {stack} cannot be deployed, and nothing was changed:\n{}",
         lines.join("\n")
-    );
-    Ok(())
-}
-
-/// Rejects subpaths in a cluster with an older data format. A manager of an earlier release would accept them, and its
-/// nodes could mount the whole volume instead. `format` is awaited only if the plan has a subpath.
-pub(super) async fn check_subpath_support(
-    stack: &str,
-    plan: &StackPlan,
-    format: impl Future<Output = anyhow::Result<Option<Format>>>,
-) -> anyhow::Result<()> {
-    let service = plan
-        .changing_steps()
-        .filter_map(PlanStep::spec)
-        .find(|spec| spec.task_template.needs_subpath_support())
-        .map(|spec| spec.name.clone());
-    let Some(service) = service else { return Ok(()) };
-    anyhow::ensure!(
-        format.await?.is_none_or(|format| format.has(Format::SUBPATHS)),
-        "stack {stack} cannot be deployed, and nothing was changed: service {service} has a subPath \
-         mount or a shared volume in memory, which this cluster's release does not support: upgrade \
-         all nodes, then wait ten minutes"
     );
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Jobs and one-shot services in a stack's plans: which of them run again, and the notes that announce each run.
 
-use swarm_domain::{Format, ServiceSpec};
+use swarm_domain::ServiceSpec;
 use swarm_manifest::Stack;
 
 use super::plan::{
@@ -20,7 +20,7 @@ pub(super) fn plan_runs(plan: &mut StackPlan, stack: &Stack, present: &DeployedS
         };
         let is_awaited = stack.awaited_services().any(|it| it.spec.name == step.name)
             && existing.schedule.is_none()
-            && step.spec().is_some_and(|it| !it.runs_by_clock(Format::NEWEST));
+            && step.spec().is_some_and(|it| !it.has_schedule());
         let has_failed = present.failed_services.contains(&step.name);
         if is_awaited && has_failed && step.action != PlanAction::Restart {
             step.notes.push("its last run failed, so it runs again".to_owned());
@@ -53,9 +53,9 @@ fn update_note(current: &ServiceSpec, next: &ServiceSpec, action: PlanAction) ->
     if next.mode.extent().is_some() && next.mode.extent() == current.mode.extent() {
         stored.mode.clone_from(&current.mode);
     }
-    if current.job_runs_on_update(&stored, Format::NEWEST) {
+    if current.job_runs_on_update(&stored) {
         Some(RUNS_NOW.to_owned())
-    } else if next.runs_by_clock(Format::NEWEST) {
+    } else if next.has_schedule() {
         (action == PlanAction::Restart).then(|| "the change applies from its next run".to_owned())
     } else {
         removed_schedule_note(current, next)
@@ -63,7 +63,7 @@ fn update_note(current: &ServiceSpec, next: &ServiceSpec, action: PlanAction) ->
 }
 
 fn removed_schedule_note(current: &ServiceSpec, next: &ServiceSpec) -> Option<String> {
-    (current.runs_by_clock(Format::NEWEST) && !next.runs_by_clock(Format::NEWEST)).then(|| {
+    (current.has_schedule() && !next.has_schedule()).then(|| {
         format!(
             "its schedule is removed: the job does not run until it changes, or until `swarm \
              service run {}`",

@@ -1,9 +1,9 @@
 //! Preserves the service settings that were changed outside of the stack's files.
 
+use swarm_domain::ServiceSpec;
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::labels::STOPPED;
 use swarm_domain::service::Mode;
-use swarm_domain::{Format, ServiceSpec};
 
 use super::plan::LABEL_FILE_REPLICAS;
 use super::scaling::AutoscalePolicyChange;
@@ -23,7 +23,7 @@ pub(super) fn preserve_external_changes(
     let there = &present.task_template.container_spec.image;
     if there.split('@').next() == Some(&*spec.task_template.container_spec.image) {
         // Forcing the update of a cron job would start a run. Its next run uses the rebuilt image anyway.
-        let is_cron_job = service.schedule.is_some() || spec.runs_by_clock(Format::NEWEST);
+        let is_cron_job = service.schedule.is_some() || spec.has_schedule();
         if service.newer_image && !is_cron_job && !there.contains('@') {
             spec.task_template.force_update += 1;
             notes.push("its image was rebuilt".to_owned());

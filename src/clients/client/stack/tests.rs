@@ -1,7 +1,6 @@
 //! Tests of the plan for given files and a given state of the cluster.
 
 mod runs;
-mod subpaths;
 
 use std::io;
 use std::path::Path;

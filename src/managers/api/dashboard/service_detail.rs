@@ -65,7 +65,7 @@ pub(crate) async fn inspect(
         network_rules: relations::network_rules(state, caller, service),
         autoscaling: autoscaling(state, service),
         canaries: relations::canaries(state, caller, spec),
-        cron: service.is_cron_job(spec, state.format()).then(|| cron(service, spec, &zones)),
+        cron: service.is_cron_job(spec).then(|| cron(service, spec, &zones)),
         instances: service.instances.iter().map(map::instance).collect(),
     }))
 }

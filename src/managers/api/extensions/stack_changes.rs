@@ -17,7 +17,6 @@ use swarm_api_types::stack_jobs::{
     StackJobOperation, StackObjectChange, StackPlanResponse,
 };
 use swarm_app::stack_history;
-use swarm_domain::Format;
 use swarm_domain::stack::{DeployFile, MAX_DEPLOY_FILES_BYTES, StackSnapshot};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -151,15 +150,14 @@ pub(crate) async fn of_deploy(
     Ok(read.json(&DeployChangesResponse { from: earlier, objects }))
 }
 
-/// Refuses the changes that need no job to be refused. In an older format, entered variables count only for the deployment.
+/// Refuses the changes that need no job to be refused.
 async fn check_change(
     ctx: &HandlerContext,
     stack: &str,
     change: &mut StackChange,
 ) -> Result<(), Error> {
     let view = ctx.read_to_change().await?.view;
-    let StackChange::Deploy { files, store_variables, .. } = change else { return Ok(()) };
-    *store_variables &= view.format().has(Format::STACK_VARIABLES);
+    let StackChange::Deploy { files, .. } = change else { return Ok(()) };
     if view.git_source(stack).is_some() {
         let text = format!(
             "stack {stack} follows a git repository, so its files are changed there: push a commit, or run `swarm stack unfollow {stack}`"

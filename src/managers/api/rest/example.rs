@@ -10,8 +10,8 @@ use swarm_domain::service::instance::Registration;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::task::{ContainerStatus, CrashLoopState, Slot};
 use swarm_domain::{
-    Format, Labels, Meta, Nanos, Node, NodeId, Revision, Service, ServiceId, ServiceSpec, Task,
-    TaskId, TaskState, TaskStatus, Timestamp,
+    Labels, Meta, Nanos, Node, NodeId, Revision, Service, ServiceId, ServiceSpec, Task, TaskId,
+    TaskState, TaskStatus, Timestamp,
 };
 use swarm_health::RouteConflictWarnings;
 use swarm_state::{State, View};
@@ -35,7 +35,7 @@ pub(super) fn state() -> (State, Task) {
     let meta = Meta { created_at: AT, updated_at: AT, revision, spec_revision };
     let mut spec = ServiceSpec { name: "web".into(), labels: labels(), ..ServiceSpec::default() };
     spec.task_template.container_spec.image = "nginx:1.27".to_owned();
-    let (service, version) = Service::create(ServiceId::from_bytes(BYTES), spec, Format::NEWEST);
+    let (service, version) = Service::create(ServiceId::from_bytes(BYTES), spec);
     let service = Service { meta, ..service };
     let node = Node { meta, ..Node::new(NodeId::from_bytes(BYTES), Role::Manager) };
     let container = ContainerStatus { id: "c0ffee".into(), pid: 4242, ..Default::default() };

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderValue, request};
-use swarm_domain::Format;
 use swarm_domain::node::Reachability;
 use swarm_env::Instant;
 use tokio_util::sync::CancellationToken;
@@ -116,7 +115,7 @@ impl ServerLifecycle {
         if view.nodes.values().filter(|it| it.manager.is_some()).count() > 1 {
             return self.deps.control.diagnostics().local.is_connected != Some(false);
         }
-        let connected = dispatcher.tunnels().connected(Format::FIRST);
+        let connected = dispatcher.tunnels().connected();
         let mut reachable =
             view.nodes.values().filter(|it| it.status.reachability == Reachability::Reachable);
         reachable.all(|it| connected.contains(&it.id))

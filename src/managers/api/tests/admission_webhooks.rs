@@ -4,10 +4,10 @@ mod server;
 mod stacks;
 
 use serde_json::json;
+use swarm_domain::ServiceSpec;
 use swarm_domain::access::STACK;
 use swarm_domain::access::audit::AuditEvent;
 use swarm_domain::text::{base64, hex};
-use swarm_domain::{Format, ServiceSpec};
 
 use self::server::{WebhookReply, WebhookServer};
 use super::*;
@@ -293,15 +293,4 @@ async fn an_admin_can_repair_or_remove_a_webhook_that_does_not_respond() {
     let events = view.audit.values().map(|it| AuditEvent::read(&it.text));
     let actions = events.filter(|it| it.what == "admission-webhook").map(|it| it.action);
     assert_eq!(actions.collect::<Vec<_>>(), ["create", "remove"]);
-}
-
-#[tokio::test]
-async fn webhooks_need_managers_that_call_them() {
-    let api = TestApi::manager().await;
-    let store = Store::in_memory(api.control.env.clone());
-    let older = Cluster { format: Format(4), ..cluster(ClusterSpec::default()) };
-    put(&store, vec![Object::Cluster(Arc::new(older)), Object::Network(Arc::new(network()))]).await;
-    api.control.stores.send_replace(Some(store));
-    let body = json!({"Name": "policy", "URL": "https://policy.test"});
-    assert_refused(&api.post(WEBHOOKS, &body).await, "upgrade all managers first");
 }

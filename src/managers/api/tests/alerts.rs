@@ -1,7 +1,6 @@
 //! Tests that the addresses of alerts stay hidden, and that managers of the previous release get no alert that they reject.
 
 use serde_json::json;
-use swarm_domain::Format;
 
 use super::*;
 
@@ -50,28 +49,6 @@ async fn no_response_and_no_audit_record_has_the_address_of_an_alert() {
 
     api.try_set_alert(&json!({"Name": "team", "Webhook": format!("{address}/new")})).await;
     assert!(!api.get("/x/v1/status").await.json().to_string().contains("404 Not Found"));
-}
-
-#[tokio::test]
-async fn new_kinds_of_alerts_wait_for_the_upgrade_of_all_managers() {
-    let api = TestApi::manager().await;
-    let store = Store::in_memory(api.control.env.clone());
-    let older = Cluster { format: Format(7), ..cluster(ClusterSpec::default()) };
-    put(&store, vec![Object::Cluster(Arc::new(older)), Object::Network(Arc::new(network()))]).await;
-    api.control.stores.send_replace(Some(store));
-    for alert in [
-        json!({"Name": "a", "Webhook": "https://a.test"}),
-        json!({"Name": "a", "Heartbeat": "https://a.test"}),
-        json!({"Name": "a", "CPU": 9, "Webhook": "slack+https://a.test"}),
-        json!({"Name": "a", "CPU": 9, "Webhook": "https://:token@ntfy.test/a"}),
-    ] {
-        assert!(
-            api.try_set_alert(&alert).await.message().contains("upgrade all managers"),
-            "{alert}"
-        );
-    }
-    let known = json!({"Name": "a", "CPU": 9, "Webhook": "https://a.test"});
-    assert_eq!(api.try_set_alert(&known).await.status, StatusCode::OK);
 }
 
 #[tokio::test]

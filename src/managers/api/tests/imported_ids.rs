@@ -8,15 +8,6 @@ use super::*;
 const IDS: [&str; 3] =
     ["f5lxx1zz5pnorynqglhzmsp33", "f5lxx1zz5pnorynqglhzmsp34", "zzzzzzzzzzzzzzzzzzzzzzzzz"];
 
-/// Returns a cluster whose only node reports a data format.
-async fn with_agent_format(format: u32) -> TestApi {
-    let api = TestApi::manager().await;
-    let mut node = Node::clone(api.store().view().node(NodeId::from_bytes(id(1))).unwrap());
-    node.description.as_mut().unwrap().agent_format = Some(format);
-    put(&api.store(), vec![Object::Node(Arc::new(node))]).await;
-    api
-}
-
 /// Returns the bodies that create an object of each kind. The service refers to the others by `id`.
 fn bodies(name: &str, id: &str) -> [(&'static str, Value); 4] {
     let file = |name: &str| json!({"Name": name, "UID": "0", "GID": "0"});
@@ -37,7 +28,7 @@ fn bodies(name: &str, id: &str) -> [(&'static str, Value); 4] {
 
 #[tokio::test]
 async fn objects_get_any_free_id_and_are_found_by_it() {
-    let api = with_agent_format(8).await;
+    let api = TestApi::manager().await;
     for (name, id) in ["one", "two", "three"].into_iter().zip(IDS) {
         for (kind, mut body) in bodies(name, id) {
             let path = format!("/{kind}/create?importId={id}");
@@ -52,8 +43,8 @@ async fn objects_get_any_free_id_and_are_found_by_it() {
 }
 
 #[tokio::test]
-async fn an_id_needs_an_admin_a_valid_text_and_upgraded_nodes() {
-    let (api, mixed) = (with_agent_format(8).await, with_agent_format(7).await);
+async fn an_id_needs_an_admin_and_a_valid_text() {
+    let api = TestApi::manager().await;
     let deployer = api.account("ci", json!({"Role": "deployer"})).await;
     let creations =
         bodies("web", IDS[2]).map(|(kind, body)| (format!("/{kind}/create?importId=ID"), body));
@@ -66,7 +57,6 @@ async fn an_id_needs_an_admin_a_valid_text_and_upgraded_nodes() {
             denied.status == StatusCode::FORBIDDEN && denied.message().contains("admin"),
             "{denied:?}"
         );
-        assert!(mixed.post(&valid, &body).await.message().contains("upgrade it"), "{path}");
         for wrong in ["abc".to_owned(), "0".repeat(25), "Z".repeat(25)] {
             let refused = api.post(&path.replace("ID", &wrong), &body).await;
             assert_eq!(refused.status, StatusCode::BAD_REQUEST, "{refused:?}");
@@ -76,7 +66,7 @@ async fn an_id_needs_an_admin_a_valid_text_and_upgraded_nodes() {
 
 #[tokio::test]
 async fn only_a_node_without_a_host_has_a_join_token() {
-    let api = with_agent_format(8).await;
+    let api = TestApi::manager().await;
     let import =
         async |id: NodeId| api.post(&format!("/x/v1/nodes/{id}/import"), &Value::Null).await;
     for _ in 0..2 {

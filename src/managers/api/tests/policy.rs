@@ -2,7 +2,6 @@
 //! and running services are not affected.
 
 use serde_json::json;
-use swarm_app::cluster;
 
 use super::*;
 
@@ -120,25 +119,6 @@ async fn clients_that_do_not_know_the_policy_keep_it() {
         assert_eq!(refused.status, StatusCode::BAD_REQUEST, "{refused:?}");
         assert!(refused.message().contains(field), "{refused:?}");
     }
-}
-
-#[test]
-fn a_policy_waits_for_the_oldest_manager() {
-    use swarm_domain::{Format, SpecPolicy};
-    let policy = Some(SpecPolicy::everything());
-    let request = ClusterSpec { policy, ..ClusterSpec::default() };
-    let at = |format| Cluster { format, ..cluster(ClusterSpec::default()) };
-    cluster::check_spec(&at(Format::POLICY), &request).unwrap();
-    cluster::check_spec(&at(Format::FIRST), &ClusterSpec::default()).unwrap();
-    let refused = cluster::check_spec(&at(Format::FIRST), &request).unwrap_err();
-    assert!(refused.message.contains("every manager"), "{refused}");
-    // Devices came later, so older managers would refuse the whole policy.
-    let devices = Some(vec!["/dev/snd".to_owned()]);
-    let policy = Some(SpecPolicy { devices, ..SpecPolicy::default() });
-    let request = ClusterSpec { policy, ..ClusterSpec::default() };
-    cluster::check_spec(&at(Format::DEVICES), &request).unwrap();
-    let refused = cluster::check_spec(&at(Format::POLICY), &request).unwrap_err();
-    assert!(refused.message.contains("devices cannot be allowed until every manager"), "{refused}");
 }
 
 #[test]

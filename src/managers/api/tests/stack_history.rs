@@ -9,10 +9,10 @@ use swarm_client::stack::request::{BuildMode, DeployRequest, ImageResolution};
 use swarm_client::stack::rollback::plan_rollback;
 use swarm_client::stack::{diff, show};
 use swarm_client::{Client, DeployReport, StackDeploy};
+use swarm_domain::ServiceSpec;
 use swarm_domain::access::STACK;
 use swarm_domain::service::UpdateState;
 use swarm_domain::stack::MAX_DEPLOY_FILES_BYTES;
-use swarm_domain::{Format, ServiceSpec};
 use swarm_manifest::StackLoadOptions;
 use swarm_raft::object::{decode_object, encode_object};
 use swarm_state::{ObjectKey, State};
@@ -427,23 +427,4 @@ async fn a_large_stack_is_recorded_without_its_oversized_file() {
     assert_eq!(client.recorded_snapshot("shop", 1).await.unwrap().snapshot.services.len(), 200);
     let error = client.deploy_files("shop", 1).await.unwrap_err().to_string();
     assert!(error.contains("too large to be stored: the limit is 256 KiB"), "{error}");
-}
-
-#[tokio::test]
-async fn a_cluster_with_an_older_format_deploys_and_rolls_back_without_a_history() {
-    let api = TestApi::inactive().await;
-    let store = Store::in_memory(api.control.env.clone());
-    let older = Cluster { format: Format(4), ..cluster(ClusterSpec::default()) };
-    put(&store, vec![Object::Cluster(Arc::new(older)), Object::Network(Arc::new(network()))]).await;
-    api.control.init(InitRequest::default()).await.unwrap();
-    api.control.stores.send_replace(Some(store));
-    api.deploy_shop("services: {web: {image: 'web:1'}}", "one").await;
-    api.deploy_shop("services: {web: {image: 'web:2'}}", "one").await;
-    assert_eq!(api.image_of("shop_web"), "web:2");
-    api.roll_back_shop(None).await.unwrap();
-    assert_eq!(api.image_of("shop_web"), "web:1");
-    assert!(api.store().view().stacks.is_empty());
-    let error = api.client().stack_history("shop").await.unwrap_err().to_string();
-    assert!(error.contains("need a newer release on every manager"), "{error}");
-    api.client().remove_stack("shop").await.unwrap();
 }

@@ -113,9 +113,6 @@ async fn root_rotation_reports_its_progress() {
         store.propose(None, vec![change], Duration::from_secs(5)).await.unwrap();
     };
     let cluster = || (**store.view().cluster.as_ref().unwrap()).clone();
-    let old = Cluster { format: swarm_domain::Format::FIRST, ..cluster() };
-    let refused = swarm_app::cluster::check_rotation_support(&old).unwrap_err().to_string();
-    assert!(refused.contains("every manager must run a release"), "{refused}");
     let before = api.get("/swarm").await.json();
     assert_eq!(before["RootRotationInProgress"], false);
     assert!(before.get("DesiredRootDigest").is_none());

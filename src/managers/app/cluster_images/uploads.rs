@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use futures::Stream;
 use swarm_dispatcher::NodeTunnels;
+use swarm_domain::NodeId;
 use swarm_domain::access::Permission;
 use swarm_domain::cluster_image::blob_store::{BlobReceipt, BlobUpload, BlobUploadProgress};
 use swarm_domain::cluster_image::limits::MAX_IMAGE_BYTES;
@@ -16,12 +17,11 @@ use swarm_domain::cluster_image::{
     BlobDescriptor, ContentDigest, ImageContent, ImageLayer, ImageRepository,
 };
 use swarm_domain::collections::DynSort as _;
-use swarm_domain::{Format, NodeId};
 use swarm_state::View;
 use swarm_state::images::replication::ImageHolderPolicy;
 use swarm_state::images::retention::is_expiring;
 
-use crate::{App, Caller, Error, formats};
+use crate::{App, Caller, Error};
 
 /// An authorized request of a push to one repository.
 #[derive(Debug)]
@@ -59,7 +59,6 @@ impl<'a> ImagePush<'a> {
     ) -> Result<Self, Error> {
         caller.authorize_repository(Permission::Deploy, &repository)?;
         let view = app.read_to_change().await?.view;
-        formats::require_format(&view, Format::CLUSTER_IMAGES, "cluster images")?;
         let node = app.control.state().node.ok_or_else(Error::no_dispatcher)?;
         Ok(Self { app, view, repository, tunnels: app.tunnels()?, node })
     }

@@ -1,14 +1,13 @@
 //! Refuses a service spec whose tasks could never get their cluster volumes.
 
+use swarm_domain::ServiceSpec;
 use swarm_domain::cluster_volume::mount::{ClusterVolumeRequest, ClusterVolumeSelector};
 use swarm_domain::cluster_volume::spec::{VolumeSharing, VolumeUsage};
 use swarm_domain::task::Slot;
-use swarm_domain::{Format, ServiceSpec};
 use swarm_state::State;
 
 use crate::Error;
 use crate::error::GrpcStatusCode;
-use crate::formats::require_format;
 
 /// Checks the mounts of a service spec against the cluster volumes. Mounts that the service already has are not checked.
 pub(crate) fn check(
@@ -18,9 +17,6 @@ pub(crate) fn check(
 ) -> Result<(), Error> {
     let known = current.map(|it| it.cluster_volume_requests(Slot::Number(1))).unwrap_or_default();
     let requests = spec.cluster_volume_requests(Slot::Number(1));
-    if !requests.is_empty() {
-        require_format(state, Format::CLUSTER_VOLUMES, "cluster volumes")?;
-    }
     let mut added = requests.iter().filter(|it| !known.contains(it));
     let problem = added.find_map(|it| unsatisfiable(state, spec, it));
     problem

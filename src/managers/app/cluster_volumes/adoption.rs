@@ -8,14 +8,13 @@ use std::time::Duration;
 use swarm_domain::cluster_volume::csi::{CsiError, CsiResponse, ProvisionedVolume};
 use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
 use swarm_domain::cluster_volume::{ClusterVolume, ClusterVolumeStatus, plugin_name};
-use swarm_domain::{ClusterVolumeId, Format, Meta};
+use swarm_domain::{ClusterVolumeId, Meta};
 use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
 use super::{
     StuckRemovalPolicy, check_driver, check_no_local_volume, check_unused, complete, find,
     find_identical, wait_for_driver, wait_for_removal,
 };
-use crate::formats::require_format;
 use crate::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, imported_ids};
 
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,7 +49,6 @@ pub async fn adopt(
         wait_for_driver(app, &spec.driver).await;
     }
     let view = app.read_to_change().await?.view;
-    require_format(&view, Format::VOLUME_ADOPTION, "adopted volumes")?;
     let id = ClusterVolumeId::from_bytes(app.env.entropy.id());
     let volume = Arc::new(ClusterVolume {
         id: imported_ids::chosen_or(app, by, ObjectKey::ClusterVolume, id).await?,
@@ -140,9 +138,6 @@ async fn ask_plugin(
     let (node, request) = state.csi_validation_request(volume).map_err(failed)?;
     // This comes second, because a plugin that is down may never have reported its topology.
     check_topology(state, volume)?;
-    if state.node(node).is_some_and(|it| !it.agent_supports(Format::VOLUME_ADOPTION)) {
-        return Ok(false);
-    }
     let tunnels = app.tunnels()?;
     let response =
         app.env.clock.timeout(VALIDATION_TIMEOUT, tunnels.call_csi_plugin(node, &request)).await;

@@ -1,6 +1,5 @@
 //! The use cases for storage classes. Changing or removing a class does not affect the volumes that were created with it.
 
-use swarm_domain::Format;
 use swarm_domain::cluster_volume::plugin_name;
 use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
 use swarm_domain::cluster_volume::storage_class::StorageClass;
@@ -9,7 +8,6 @@ use swarm_state::State;
 
 use super::{check_driver, hide, resolve_secrets, wait_for_driver};
 use crate::admission_webhooks::edit_cluster;
-use crate::formats::require_format;
 use crate::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot};
 
 /// The maximum number of storage classes, which are all stored in the cluster object.
@@ -29,7 +27,6 @@ pub async fn set(app: &App, by: &ChangeOrigin, class: &StorageClass) -> Result<(
     class.validate().map_err(Error::invalid)?;
     wait_for_driver(app, &class.driver).await;
     let decide = |read: &RequestStateSnapshot| {
-        require_format(&read.view, Format::CLUSTER_VOLUMES, "storage classes")?;
         let driver = plugin_name::normalize(&class.driver).to_owned();
         check_driver(&read.view, &driver)?;
         let mut class = StorageClass { driver, ..class.clone() };

@@ -5,17 +5,16 @@ use swarm_dispatcher::BackupOptions;
 use swarm_domain::NodeId;
 use swarm_domain::admission::MountAccess;
 use swarm_domain::backup::plan::is_bucket;
-use swarm_domain::backup::preset::DatabasePreset;
 use swarm_domain::backup::retention::RetentionPolicy;
 use swarm_domain::text::shell;
 use swarm_domain::volume::data_set::VolumeDataSetId;
 use swarm_domain::volume::is_valid_name;
 use swarm_state::{View, VolumeOperation};
 
+use super::permissions;
 use super::steps::{self, ProgressEvent, ProgressReceiver};
 use super::stored_backups::{backup_labels, labelled_location};
 use super::users::node_with_volume;
-use super::{dumps, permissions};
 use crate::admit::policy;
 use crate::cluster_volumes::refuse_local_operation;
 use crate::{App, Caller, Error, lookup};
@@ -188,9 +187,6 @@ fn checked_backup(
         return Err(Error::invalid(
             "--service and --timeout apply only to backup commands: add --dump, --pre or --post",
         ));
-    }
-    if DatabasePreset::named(&request.dump).is_some() {
-        dumps::check_preset_support(view, node)?;
     }
     // The copy may not have its marker yet.
     if let Some(other) = view

@@ -10,7 +10,7 @@ use swarm_domain::volume::claim::VolumeExistenceCertainty;
 use swarm_domain::volume::copy::InactiveVolumeCopyKind;
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::fault::VolumeFault;
-use swarm_domain::{Format, Node, NodeId, VolumeClaim};
+use swarm_domain::{Node, NodeId, VolumeClaim};
 use swarm_health::data::waiting_reasons;
 use swarm_health::volumes::{VolumeRow, VolumeState, find, volumes};
 use swarm_state::State;
@@ -27,10 +27,6 @@ pub fn named<'a>(rows: &'a [VolumeRow], text: &str) -> Result<&'a VolumeRow, Err
 }
 
 fn row(state: &State, text: &str) -> Result<VolumeRow, Error> {
-    if !state.format().has(Format::CLAIMS) {
-        let text = "all managers must be upgraded first: `swarm status` says which are not";
-        return Err(Error::conflict(text));
-    }
     refuse_local_operation(state, text)?;
     named(&volumes(state), text).cloned()
 }
@@ -63,7 +59,7 @@ pub async fn detach(app: &App, by: &ChangeOrigin, volume: &str) -> Result<Vec<St
             VolumeClaim { presence, ..VolumeClaim::clone(claim) }
                 .to_detached(state.time_of_choice(&row.name))
         };
-        Ok(put_claims(state, copy.claims().iter().map(give_up)))
+        Ok(put_claims(copy.claims().iter().map(give_up)))
     })
     .await?;
     Ok(waiting_reasons(&app.store()?.view(), slots))
@@ -97,7 +93,7 @@ pub async fn adopt(app: &App, by: &ChangeOrigin, copies: &[String]) -> Result<()
             changed.extend(claims);
         }
         relocation::check(state, node, &all, VolumeGroupSplitPolicy::Refuse)?;
-        Ok(put_claims(state, changed))
+        Ok(put_claims(changed))
     };
     decide(&view)?;
     failover::complete_update(app, &view, first.node, &first.name).await;

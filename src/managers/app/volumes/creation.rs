@@ -16,7 +16,7 @@ use swarm_domain::labels::{LabelFamily, LabelTarget, deployer_may_set};
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::{is_anonymous_name, is_valid_name, options_digest};
-use swarm_domain::{ClaimId, Format, Labels, NodeId, VolumeClaim};
+use swarm_domain::{ClaimId, Labels, NodeId, VolumeClaim};
 use swarm_state::{Change, Object, Precondition, State, View, VolumeOperation};
 
 use super::backups::check_host_path;
@@ -197,7 +197,7 @@ fn plan(
                 )));
             }
             let is_new = elsewhere.is_none() && data.claims.on_volume(name).next().is_none();
-            let can_reserve = state.format().has(Format::CLAIMS) && !is_anonymous_name(name);
+            let can_reserve = !is_anonymous_name(name);
             plan.reserved = (is_new && can_reserve).then_some(node);
             plan.targets.push(node);
         }
@@ -329,7 +329,7 @@ async fn reserve(app: &App, by: &ChangeOrigin, node: NodeId, name: &str) -> Resu
         };
         let claim =
             VolumeClaim { since: view.clock, ..VolumeClaim::reservation(id, name, node, data_set) };
-        let object = Object::Claim(Arc::new(claim.in_format(view.format())));
+        let object = Object::Claim(Arc::new(claim));
         Ok(vec![Change::Put { expect: Precondition::Absent, object }])
     })
     .await

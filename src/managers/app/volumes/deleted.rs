@@ -9,7 +9,7 @@ use futures::future::join_all;
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::MAX_VOLUMES;
 use swarm_domain::volume::claim::VolumeExistenceCertainty;
-use swarm_domain::{Format, NodeId, ServiceSpec, VolumeClaim};
+use swarm_domain::{NodeId, ServiceSpec, VolumeClaim};
 use swarm_state::View;
 
 use super::put_claims;
@@ -59,7 +59,6 @@ pub(crate) async fn forget_before_use(app: &App, spec: &ServiceSpec) {
 pub(crate) async fn record_vanished(app: &App, service: &str) -> Result<(), Error> {
     let changes = |view: &View| {
         let service = lookup::service(view, service).ok();
-        let service = service.filter(|_| view.format().has(Format::DELETED_VOLUMES));
         let claims = service.into_iter().flat_map(|it| view.claim_table.of_service(&it.name));
         let changed = claims.filter_map(|claim| {
             let copy = view.data().claimed_copy(claim.node, &claim.volume)?;
@@ -67,7 +66,7 @@ pub(crate) async fn record_vanished(app: &App, service: &str) -> Result<(), Erro
             (vanished_in_use != claim.vanished_in_use)
                 .then(|| VolumeClaim { vanished_in_use, ..VolumeClaim::clone(claim) })
         });
-        put_claims(view, changed)
+        put_claims(changed)
     };
     if app.dry_run.is_some() || changes(&app.store()?.view()).is_empty() {
         return Ok(());
@@ -90,12 +89,9 @@ fn copies_of_removed_services(
 /// Whether no service needs a node's volume, and the node can say what has become of it.
 fn is_unused(view: &View, node: NodeId, volume: &str) -> bool {
     let reports = view.node(node).is_some_and(|it| {
-        it.status.reachability == Reachability::Reachable
-            && it.agent_supports(Format::DELETED_VOLUMES)
-            && it.volumes().len() < MAX_VOLUMES
+        it.status.reachability == Reachability::Reachable && it.volumes().len() < MAX_VOLUMES
     });
     reports
-        && view.format().has(Format::DELETED_VOLUMES)
         && view.claims_on(node, volume).all(|it| !it.vanished_in_use)
         && needed_by(view, node, volume).is_none()
         && !is_moving(view, node, volume)

@@ -4,12 +4,11 @@
 use std::time::Duration;
 
 use swarm_dispatcher::{DatabaseRestoreCommand, RestoreOptions};
+use swarm_domain::NodeId;
 use swarm_domain::backup::name::BackupKind;
 use swarm_domain::backup::preset::is_own_command;
 use swarm_domain::text::shell;
 use swarm_domain::volume::restore::PendingRestore;
-use swarm_domain::{Format, NodeId};
-use swarm_health::name_of;
 use swarm_state::{View, VolumeOperation};
 
 use super::backups::command_service;
@@ -134,24 +133,11 @@ pub(super) fn labelled_command(
     }
     let command =
         backup_labels(view, volume).into_iter().map(|it| it.load).find(|it| !it.is_empty());
-    match command {
-        Some(_) => caller.authorize_volume_commands(view, volume)?,
-        None => check_preset_support(view, request.node)?,
+    if command.is_some() {
+        caller.authorize_volume_commands(view, volume)?;
     }
     (load.command, load.service) = (command, command_service(view, volume, &load.service));
     Ok(load)
-}
-
-/// Refuses a preset on a node of an earlier release, which would take its name for a command.
-pub(super) fn check_preset_support(view: &View, node: NodeId) -> Result<(), Error> {
-    match view.node(node).filter(|it| !it.agent_supports(Format::DATABASE_PRESETS)) {
-        None => Ok(()),
-        Some(node) => Err(Error::conflict(format!(
-            "database presets need version {}: upgrade node {}, or give your own command with --dump or --exec",
-            Format::DATABASE_PRESETS.version(),
-            name_of(node)
-        ))),
-    }
 }
 
 /// Returns the flags of the commands that a message suggests for loading a dump.

@@ -8,11 +8,10 @@ use std::time::Duration;
 use swarm_domain::labels::{FAILOVER_EVERY, FAILOVER_MAX_AGE};
 use swarm_domain::volume::claim::StandbyCopy;
 use swarm_domain::volume::failover::FailoverPolicy;
-use swarm_domain::{Format, Node, NodeId, VolumeClaim};
+use swarm_domain::{Node, NodeId, VolumeClaim};
 use swarm_state::volumes::failover::{FailoverGroup, standby_on};
 use swarm_state::{Change, State, View};
 
-use crate::formats::require_format;
 use crate::volumes::put_claims;
 use crate::volumes::staging::{changed_meanwhile, install};
 use crate::volumes::steps::{self, ProgressReceiver, ProgressSender};
@@ -98,7 +97,6 @@ fn enabling_changes(
     to: NodeId,
     policy: FailoverPolicy,
 ) -> Result<Vec<Change>, Error> {
-    require_format(state, Format::VOLUME_FAILOVER, "volumes with failover")?;
     let volume = &key.volume;
     let to = state.node(to).ok_or_else(changed_meanwhile)?;
     let refused =
@@ -121,7 +119,7 @@ fn enabling_changes(
         standby: Some(StandbyCopy { error: String::new(), ..standby_on(claim, to, policy) }),
         ..VolumeClaim::clone(claim)
     };
-    Ok(put_claims(state, group.claims().map(enabled)))
+    Ok(put_claims(group.claims().map(enabled)))
 }
 
 /// Refuses to end the updates of a volume's standby copy while a service's labels request them.
@@ -145,7 +143,7 @@ fn disabling_changes(state: &State, key: &FailoverGroupKey) -> Result<Vec<Change
         standby: None,
         ..VolumeClaim::clone(claim)
     };
-    Ok(put_claims(state, group.claims().map(disabled)))
+    Ok(put_claims(group.claims().map(disabled)))
 }
 
 /// Waits until the volumes could fail over to the node `to`, or an attempt to copy them has failed.

@@ -176,7 +176,7 @@ pub(super) async fn edit(
 ) -> Result<(), Error> {
     app.change(&ChangeOrigin::daemon(), |read| {
         let claims = read.view.claims.values().filter(|it| it.maintenance == Some(mark));
-        Ok(put_claims(&read.view, claims.map(|it| edit(VolumeClaim::clone(it)))))
+        Ok(put_claims(claims.map(|it| edit(VolumeClaim::clone(it)))))
     })
     .await
 }

@@ -18,7 +18,7 @@ use swarm_domain::container::RegistryAuth;
 use swarm_domain::volume::claim::{
     MaintenanceOperation, SupersededCopy, VolumeCutover, VolumeMaintenance,
 };
-use swarm_domain::{Format, Node, NodeId, TaskState, VolumeClaim};
+use swarm_domain::{Node, NodeId, TaskState, VolumeClaim};
 use swarm_state::volumes::group::{VolumeGroup, VolumeGroupMember};
 use swarm_state::{Change, State};
 
@@ -29,7 +29,6 @@ use super::relocation::{self, VolumeGroupSplitPolicy};
 use super::steps::{ProgressEvent, ProgressSender};
 use super::transfers::{NodeToNodeVolumeTransfer, check_route, is_transient};
 use super::users::tasks_using;
-use crate::formats::require_format;
 use crate::{App, ChangeOrigin, Error};
 
 /// How long a request waits for a volume move that another manager performs.
@@ -69,8 +68,6 @@ impl MovePlan {
             group.copies.iter().map(|it| it.volume().to_owned()).collect();
         if volumes.is_empty() {
             volumes.push(volume.to_owned());
-        } else {
-            require_format(state, Format::DATA_SETS, "moves of volumes")?;
         }
         for volume in &volumes {
             check_route(state, volume, from, to)?;
@@ -293,7 +290,7 @@ impl RunningVolumeMove {
             }
             check_jobs(state, self.from, &self.volumes)?;
             services = plan.services;
-            Ok(put_claims(state, plan.claims.iter().map(|it| VolumeClaim { maintenance: Some(mark), ..VolumeClaim::clone(it) })))
+            Ok(put_claims( plan.claims.iter().map(|it| VolumeClaim { maintenance: Some(mark), ..VolumeClaim::clone(it) })))
         })
         .await?;
         Ok((mark, services))
@@ -360,7 +357,7 @@ impl RunningVolumeMove {
             switch: Some(switch.clone()),
             ..it.moved(to, state.clock)
         };
-        Ok(put_claims(state, volumes().flat_map(claims).map(moved)))
+        Ok(put_claims(volumes().flat_map(claims).map(moved)))
     }
 
     /// Instructs the destination node to activate its copies of the volumes, and lets the tasks start. If that node lacks
@@ -396,13 +393,10 @@ impl RunningVolumeMove {
                 let source = state
                     .node(self.from)
                     .filter(|_| refusal.is_some() && !self.volumes.iter().any(has_started));
-                Ok(put_claims(
-                    state,
-                    claims.map(|claim| match source {
-                        Some(source) => claim.moved(source, state.clock),
-                        None => VolumeClaim { switch: None, ..VolumeClaim::clone(claim) },
-                    }),
-                ))
+                Ok(put_claims(claims.map(|claim| match source {
+                    Some(source) => claim.moved(source, state.clock),
+                    None => VolumeClaim { switch: None, ..VolumeClaim::clone(claim) },
+                })))
             })
             .await?;
         refusal.map_or(Ok(()), |text| {

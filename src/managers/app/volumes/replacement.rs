@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_dispatcher::{StagedRestore, VolumeCopyRole};
 use swarm_domain::volume::claim::{MaintenanceOperation, VolumeExistenceCertainty};
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
-use swarm_domain::{Format, NodeId, VolumeClaim};
+use swarm_domain::{NodeId, VolumeClaim};
 use swarm_state::State;
 use swarm_state::volumes::group::VolumeGroup;
 
@@ -14,7 +14,6 @@ use super::maintenance::{self, busy, check_jobs, check_users, has_tasks, is_lost
 use super::put_claims;
 use super::relocation::{self, VolumeGroupSplitPolicy, claims_to_replace, with_new_data};
 use super::steps::{ProgressEvent, ProgressSender};
-use crate::formats::require_format;
 use crate::{App, ChangeOrigin, Error};
 
 /// How long a restore waits for the volume to be released by containers that are not stopped automatically, such as
@@ -35,11 +34,6 @@ pub(super) fn check(state: &State, volume: &str, node: NodeId) -> Result<(), Err
         Some(copy)
             if has_tasks(state, node, &[volume.to_owned()]) && !state.data().is_missing(&copy) =>
         {
-            require_format(
-                state,
-                Format::DATA_SETS,
-                "restores of volumes that running services use",
-            )?;
             // The tasks that stop must be able to start again.
             let node =
                 state.node(node).ok_or_else(|| Error::not_found("node", &node.to_string()))?;
@@ -97,7 +91,7 @@ pub(super) async fn replace(
             data_set: Some(data_set),
             ..VolumeClaim::clone(it)
         };
-        Ok(put_claims(state, copy.claims().iter().map(held)))
+        Ok(put_claims(copy.claims().iter().map(held)))
     })
     .await?;
     let former = if let Some(services) = in_place {
@@ -122,7 +116,7 @@ pub(super) async fn replace(
     } else {
         let former = exchange(app, unpacked).await?;
         let decide =
-            |state: &State| Ok(put_claims(state, arriving_claims(state, volume, node, data_set)?));
+            |state: &State| Ok(put_claims(arriving_claims(state, volume, node, data_set)?));
         app.change(&ChangeOrigin::daemon(), |read| decide(&read.view)).await?;
         former
     };

@@ -249,7 +249,7 @@ pub(super) fn forget(view: &View, node: NodeId, name: &str) -> Vec<Change> {
         next.superseded.retain(|it| it.node != node);
         changed.extend(Some(next).filter(|next| *next != **claim));
     }
-    changes.extend(put_claims(view, changed));
+    changes.extend(put_claims(changed));
     changes
 }
 

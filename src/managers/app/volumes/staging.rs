@@ -4,8 +4,7 @@
 //!   passes into staging directories ─▶ last pass, with all containers paused ─▶ installation
 //! ```
 //!
-//! Until the installation, the standby node keeps the previous version of every volume. An agent of format 4 has no staging
-//! directories: it writes in place, and answers the request for the installation with a check that the copy is complete.
+//! Until the installation, the standby node keeps the previous version of every volume.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -125,7 +124,7 @@ pub(super) async fn record_version(
             let standby = Some(StandbyCopy { copied: as_of, serial, after_stop: None, ..standby });
             Some(VolumeClaim { standby, ..VolumeClaim::clone(claim) })
         };
-        Ok(put_claims(view, copies.flat_map(CurrentVolumeCopy::claims).filter_map(recorded)))
+        Ok(put_claims(copies.flat_map(CurrentVolumeCopy::claims).filter_map(recorded)))
     })
     .await
 }

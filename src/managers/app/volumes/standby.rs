@@ -56,7 +56,7 @@ pub(super) fn begin(
         let standby = (every > 0).then_some(StandbyCopy { every, ..standby });
         own.change(&ChangeOrigin::daemon(), |read| {
             let copy = claimed_copy(&read.view, from, copy.volume())?;
-            Ok(standby_changes(&read.view, &copy, standby.as_ref()))
+            Ok(standby_changes(&copy, standby.as_ref()))
         })
         .await
     })))
@@ -88,14 +88,10 @@ pub(super) fn claimed_copy(
     })
 }
 
-fn standby_changes(
-    state: &State,
-    copy: &CurrentVolumeCopy,
-    standby: Option<&StandbyCopy>,
-) -> Vec<Change> {
+fn standby_changes(copy: &CurrentVolumeCopy, standby: Option<&StandbyCopy>) -> Vec<Change> {
     let edited =
         |it: &Arc<VolumeClaim>| VolumeClaim { standby: standby.cloned(), ..VolumeClaim::clone(it) };
-    put_claims(state, copy.claims().iter().map(edited))
+    put_claims(copy.claims().iter().map(edited))
 }
 
 /// Replaces a volume's standby copy with a new version, and returns its new record.
@@ -133,7 +129,7 @@ pub async fn update_if_due(app: &App, store: &Store, claim: &VolumeClaim) -> Res
         // The user may have changed the schedule in the meantime.
         let now =
             find(&read.view).filter(|it| it.standby() == Some(standby) && updated != *standby);
-        Ok(now.map(|it| standby_changes(&read.view, &it, Some(&updated))).unwrap_or_default())
+        Ok(now.map(|it| standby_changes(&it, Some(&updated))).unwrap_or_default())
     });
     let recorded = recorded.await;
     outcome.and(recorded)

@@ -328,8 +328,7 @@ pub(super) fn node_name(view: &View, node: NodeId) -> String {
     view.node(node).map_or_else(|| node.to_string(), |it| name_of(it))
 }
 
-/// Selects the backup file from which a volume is restored. The manager selects it rather than the volume's node, because
-/// a node of an earlier release would not recognize all backup names. `dump_flags` are the command-line flags that an
+/// Selects the backup file from which a volume is restored. `dump_flags` are the command-line flags that an
 /// error message suggests if the backup is a database dump. Without a `kind`, that of the newest backup applies.
 pub(super) async fn choose(
     app: &App,

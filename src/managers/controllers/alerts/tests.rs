@@ -55,7 +55,7 @@ async fn webhook_receives_firing_and_resolution_once() {
     let store = Store::in_memory(env.clone());
     let mut founded = cluster();
     let busy = Alert { name: "busy".to_owned(), cpu: Some(90), webhook, ..Alert::default() };
-    (founded.format, founded.spec.alerts) = (Format::ALERTS, Some(vec![busy]));
+    (founded.format, founded.spec.alerts) = (Format::OLDEST, Some(vec![busy]));
     founded.firing = vec![firing()];
     let network = swarm_state::fixtures::network(1);
     let changes = vec![put(founded, Precondition::Absent), put(network, Precondition::Absent)];
@@ -109,7 +109,7 @@ async fn neither_a_silent_receiver_nor_a_refused_message_blocks_another() {
         Alert { name: name.to_owned(), cpu: Some(90), webhook, ..Alert::default() }
     });
     let mut founded = cluster();
-    (founded.format, founded.spec.alerts) = (Format::NOTIFICATIONS, Some(alerts.to_vec()));
+    (founded.format, founded.spec.alerts) = (Format::OLDEST, Some(alerts.to_vec()));
     for (alert, node) in [("silent", "a"), ("busy", "refused"), ("busy", "next")] {
         let cause = AlertKey { alert: alert.to_owned(), id: node.to_owned(), ..firing().cause };
         founded.firing.push(FiringAlert { cause, name: node.to_owned(), ..firing() });
@@ -146,7 +146,7 @@ async fn start_sending(
     let webhook = format!("http://{}/hook?a=b", listener.local_addr().unwrap());
     let busy = Alert { name: "busy".to_owned(), cpu: Some(90), webhook, ..Alert::default() };
     let mut founded = cluster();
-    (founded.format, founded.spec.alerts) = (Format::NOTIFICATIONS, Some(vec![busy.clone()]));
+    (founded.format, founded.spec.alerts) = (Format::OLDEST, Some(vec![busy.clone()]));
     for node in nodes {
         let cause = AlertKey { id: (*node).to_owned(), ..firing().cause };
         founded.firing.push(FiringAlert { cause, ..firing() });

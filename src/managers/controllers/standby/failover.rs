@@ -20,7 +20,7 @@ use swarm_domain::volume::claim::{StandbyCopy, VolumeCutover};
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::failover::FailoverRecord;
 use swarm_domain::volume::fault::VolumeFault;
-use swarm_domain::{Format, NodeId, Timestamp, VolumeClaim};
+use swarm_domain::{NodeId, Timestamp, VolumeClaim};
 use swarm_env::{AsyncTaskScope, Clock};
 use swarm_raft::Store;
 use swarm_state::volumes::failover::{
@@ -142,7 +142,7 @@ async fn assign_standby(
             standby: node.zip(group.policy()).map(|(node, policy)| standby_on(claim, node, policy)),
             ..VolumeClaim::clone(claim)
         };
-        Ok(put_claims(&read.view, group.claims().map(assigned)))
+        Ok(put_claims(group.claims().map(assigned)))
     })
     .await
 }
@@ -234,7 +234,7 @@ fn edit_standby(
             Some(edit(claim.standby.clone().filter(|it| it.is_for_failover && it.node == to)?));
         (standby != claim.standby).then(|| VolumeClaim { standby, ..VolumeClaim::clone(claim) })
     };
-    put_claims(state, group.claims().filter_map(edited))
+    put_claims(group.claims().filter_map(edited))
 }
 
 async fn fail_over(
@@ -275,8 +275,7 @@ fn failover_changes(
         let at = app.cluster_time();
         let from_host = view.data().host(copy);
         let FailoverPlan { copied, lost_at, fenced_at, .. } = plan;
-        let fenced_at = view.format().has(Format::FAILOVER_FENCING_TIME).then_some(fenced_at);
-        let record = FailoverRecord { at, from_host, copied, lost_at, fenced_at };
+        let record = FailoverRecord { at, from_host, copied, lost_at, fenced_at: Some(fenced_at) };
         // If the old node has writes that the standby copy lacks, neither copy may be updated from the other.
         let diverged = VolumeDataSetId::new(VolumeDataOrigin::Copy, app.env.entropy.id());
         let data_set = copy.data_set().map(|it| if plan.is_lossless { it } else { diverged });
@@ -286,7 +285,7 @@ fn failover_changes(
             last_failover: Some(record.clone()),
             ..claim.moved(to, at)
         };
-        changes.extend(put_claims(view, copy.claims().iter().map(moved)));
+        changes.extend(put_claims(copy.claims().iter().map(moved)));
         events.push(audit_event(copy.volume(), &to.title(), &record));
     }
     // Writing the lost node unchanged makes the commit fail if the node has just come back.

@@ -107,7 +107,7 @@ mod tests {
             (fixed::service_id(number), fixed::node_id(node), fixed::network(2));
         let joins = NetworkAttachmentSpec { target: network.id.to_string(), ..Default::default() };
         let spec = ServiceSpec::attachment(id, node, "c", joins);
-        let (service, version) = Service::create(id, spec, Format::NEWEST);
+        let (service, version) = Service::create(id, spec);
         let request = StaticAddress { network: &network, addr: addr.parse().unwrap(), node };
         let task = TaskId::from_bytes([number; 16]);
         let reserved = request.reserve(&store.view(), task, &service, Timestamp(1))?;

@@ -28,22 +28,10 @@ use tonic::Status;
 use super::{AgentSession, ToAgent};
 use crate::feed::StateFeedSnapshot;
 
-/// How many slices a session's queue holds. The whole diff for an agent that takes no slices counts as one.
+/// How many slices a session's queue holds.
 const QUEUED_SLICES: usize = 2;
 /// The number of networks up to which a session encodes its diffs itself.
 const MAX_INLINE_NETWORKS: usize = 100;
-
-/// The forms of diffs that an agent understands.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum DiffSupport {
-    /// Whole items only.
-    #[default]
-    Plain,
-    /// Also incremental changes of endpoints, and a part that is encoded once for many nodes.
-    Shared,
-    /// Also slices.
-    Sliced,
-}
 
 /// A diff as a node's own changes and the encoded shards that it shares with others.
 #[derive(Debug)]
@@ -80,13 +68,6 @@ pub(super) enum DeliveryStep {
     Assign(Box<StateFeedSnapshot>),
 }
 
-/// A large diff that is not entirely in the session's queue yet.
-#[derive(Debug)]
-enum UnqueuedDiff {
-    Whole(Box<EncodedDiff>),
-    Sliced(DiffSlicer),
-}
-
 /// Data that occupies a place in the session's queue until the connection has taken it.
 struct QueuedBytes {
     bytes: Bytes,
@@ -102,7 +83,6 @@ impl AsRef<[u8]> for QueuedBytes {
 /// The assignments that a session has sent, or is sending.
 #[derive(Debug)]
 pub(super) struct AssignmentDelivery {
-    support: DiffSupport,
     /// The shards that the agent has from earlier sessions, until the first diff is sent.
     known_shards: BTreeSet<ShardDigest>,
     sent: Option<Assignments>,
@@ -110,20 +90,15 @@ pub(super) struct AssignmentDelivery {
     encoding: Option<oneshot::Receiver<Box<StateFeedSnapshot>>>,
     /// An update that waits for the budget, and would take too long to encode again.
     held: Option<EncodedUpdate>,
-    unqueued: Option<UnqueuedDiff>,
+    /// The rest of a large diff, which is not in the session's queue yet.
+    unqueued: Option<DiffSlicer>,
     queue: Arc<Semaphore>,
     is_synchronized: bool,
 }
 
 impl AssignmentDelivery {
     pub(super) fn new(hello: &Hello) -> Self {
-        let support = match hello {
-            Hello { shared: false, .. } => DiffSupport::Plain,
-            Hello { slices: false, .. } => DiffSupport::Shared,
-            Hello { .. } => DiffSupport::Sliced,
-        };
         Self {
-            support,
             known_shards: decode_digests(&hello.shards),
             sent: None,
             encoding: None,
@@ -137,11 +112,6 @@ impl AssignmentDelivery {
     /// Whether the agent gets its complete assignments before any message that is queued from now on.
     pub(super) const fn is_synchronized(&self) -> bool {
         self.is_synchronized
-    }
-
-    /// Whether the agent sends `Received` after a large diff.
-    pub(super) fn confirms_receipt(&self) -> bool {
-        self.support == DiffSupport::Sliced
     }
 
     /// Waits for the next step; `None` if no delivery is under way. Cancel safe.
@@ -158,20 +128,13 @@ impl AssignmentDelivery {
     async fn next_message(&mut self) -> Option<ToAgent> {
         self.unqueued.as_ref()?;
         let place = Arc::clone(&self.queue).acquire_owned().await.ok()?;
-        let queued = |bytes| Bytes::from_owner(QueuedBytes { bytes, _place: place });
-        let message = match self.unqueued.take()? {
-            UnqueuedDiff::Whole(diff) => {
-                let diff = diff.joined();
-                ToAgent::Assignments(types::AssignmentDiff { shared: queued(diff.shared), ..diff })
-            }
-            UnqueuedDiff::Sliced(mut slicer) => {
-                let AssignmentSlice { data, last } = slicer.take();
-                self.unqueued = (!last).then_some(UnqueuedDiff::Sliced(slicer));
-                ToAgent::Slice(AssignmentSlice { data: queued(data), last })
-            }
-        };
-        self.is_synchronized |= self.unqueued.is_none();
-        Some(message)
+        let AssignmentSlice { data, last } = self.unqueued.as_mut()?.take();
+        if last {
+            self.unqueued = None;
+            self.is_synchronized = true;
+        }
+        let data = Bytes::from_owner(QueuedBytes { bytes: data, _place: place });
+        Some(ToAgent::Slice(AssignmentSlice { data, last }))
     }
 
     /// Whether a large diff is being encoded or sent.
@@ -273,11 +236,8 @@ impl AgentSession {
                 revision,
             });
             return Ok(());
-        } else if self.delivery.support == DiffSupport::Sliced {
-            let slicer = DiffSlicer::new(&diff.own, diff.shards);
-            self.delivery.unqueued = Some(UnqueuedDiff::Sliced(slicer));
         } else {
-            self.delivery.unqueued = Some(UnqueuedDiff::Whole(Box::new(diff)));
+            self.delivery.unqueued = Some(DiffSlicer::new(&diff.own, diff.shards));
         }
         self.confirmations.record_sent(position, revision);
         self.shared.env.metrics.assignments_sent.inc();
@@ -288,13 +248,12 @@ impl AgentSession {
 
     /// Encodes the difference between the sent assignments and `next`; `None` if there is none.
     fn encode(&self, next: &Assignments, frame: &StateFeedSnapshot) -> Option<EncodedDiff> {
-        let AssignmentDelivery { sent, known_shards, support, .. } = &self.delivery;
+        let AssignmentDelivery { sent, known_shards, .. } = &self.delivery;
         let (sent, view) = (sent.as_ref(), frame.index.view());
         let sent_shared = sent.map(Assignments::shared);
-        if *support == DiffSupport::Plain || self.shared.env.faults.has(InjectedBug::EndpointsKept)
-        {
+        if self.shared.env.faults.has(InjectedBug::EndpointsKept) {
             let diff = next.since(sent, &next.shared().since(sent_shared));
-            let diff = next.with_full_endpoint_sets(self.with_injected_bugs(diff, view));
+            let diff = self.with_injected_bugs(diff, view);
             return (!diff.is_empty())
                 .then(|| EncodedDiff { own: (&diff).into(), shards: Vec::new() });
         }

@@ -41,9 +41,6 @@ impl AgentSession {
         reporter.renew(node, self.id, applied);
         self.drains = heartbeat.drains;
         reporter.drain(node, self.id, &heartbeat);
-        if let Some(applied) = heartbeat.applied.filter(|_| !self.delivery.confirms_receipt()) {
-            self.budget_share.record_received(applied.into());
-        }
         let acked = self.confirmations.take_acked_heartbeat(reporter.reported_until());
         if heartbeat.sent_ms > 0 {
             // Every batch that is sent to the leader from now on includes this heartbeat.

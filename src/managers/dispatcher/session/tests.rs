@@ -123,6 +123,27 @@ async fn a_connection_that_times_out_before_a_long_lease_is_not_reported_as_clos
 }
 
 #[tokio::test]
+async fn no_session_skips_a_release() {
+    let (old, new) = (Format(Format::OLDEST.0 - 1), Format::NEWEST);
+    for (of_agent, of_cluster) in [(old, Format::OLDEST), (Format(0), new), (new, old)] {
+        let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+        let store = Store::in_memory(env.clone());
+        let cluster = swarm_domain::Cluster { format: of_cluster, ..cluster() };
+        put(&store, with_authority(Object::Cluster(Arc::new(cluster)))).await;
+        put(&store, Object::Node(Arc::new(node(1)))).await;
+        let (dispatcher, before) = (alone(&env, &store, &scope), store.view().position);
+        let (agent, inbox) = mpsc::channel(9);
+        let mut messages = dispatcher.accept(worker(node_id(1)), ReceiverStream::new(inbox));
+        let hello = FromAgent::Hello(Hello { format: of_agent.0, ..Hello::default() });
+        agent.send(Ok(AgentMessage { kind: Some(hello) })).await.unwrap();
+        let refusal = messages.recv().await.unwrap().unwrap_err();
+        assert!(refusal.message().contains("stop the daemons of all nodes"), "{refusal}");
+        assert_eq!(store.view().position, before);
+        scope.shutdown(TIMEOUT).await;
+    }
+}
+
+#[tokio::test]
 async fn late_stale_description_is_overwritten() {
     let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
     let store = Store::in_memory(env.clone());
@@ -134,7 +155,12 @@ async fn late_stale_description_is_overwritten() {
     let says = |degraded: &str| Description { degraded: degraded.into(), ..Description::default() };
     let description_json = serde_json::to_vec(&says("")).unwrap().into();
     let addr = Bytes::from_static(&[10, 0, 0, 1]);
-    let hello = FromAgent::Hello(Hello { description_json, addr, ..Hello::default() });
+    let hello = FromAgent::Hello(Hello {
+        description_json,
+        addr,
+        format: Format::NEWEST.0,
+        ..Hello::default()
+    });
     agent.send(Ok(AgentMessage { kind: Some(hello) })).await.unwrap();
     let mut views = store.watch();
     let mut until = async |wanted: Description| {

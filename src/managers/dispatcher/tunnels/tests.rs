@@ -71,13 +71,9 @@ async fn unreachable_or_outdated_node_is_reported_within_seconds() {
     let Err(TunnelError::Unavailable(text)) = asked else { panic!("{asked:?}") };
     assert!(text.starts_with("node far cannot be reached: no manager"), "{text}");
     let (outbox, _silent) = mpsc::channel(9);
-    lines.attach(node_id(2), agent(1, outbox.clone()));
+    lines.attach(node_id(2), agent(1, outbox));
     let asked = env.clock.timeout(TIMEOUT, lines.open(node_id(2), engine())).await.unwrap();
     let Err(TunnelError::Unavailable(text)) = asked else { panic!("{asked:?}") };
     assert!(text.contains("its daemon is not responding"), "{text}");
-    lines.attach(node_id(2), ConnectedAgent { supports_tunnels: false, ..agent(2, outbox) });
-    let asked = env.clock.timeout(TIMEOUT, lines.open(node_id(2), engine())).await.unwrap();
-    let Err(TunnelError::Refused(text)) = asked else { panic!("{asked:?}") };
-    assert!(text.starts_with("node far runs an older release"), "{text}");
     scope.shutdown(TIMEOUT).await;
 }

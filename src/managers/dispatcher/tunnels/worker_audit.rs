@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use swarm_domain::NodeId;
 use swarm_domain::access::audit::AuditEvent;
-use swarm_domain::{Format, NodeId};
 use swarm_env::TokenBucketRate;
 use swarm_state::Change;
 use swarm_wire::node::LineHead;
@@ -25,9 +25,6 @@ impl NodeTunnels {
         head: &LineHead,
     ) -> Result<(), Status> {
         let view = self.store.view();
-        if !view.format().has(Format::AUDIT) {
-            return Ok(());
-        }
         self.limit_audit_rate(node)?;
         let sent = AuditEvent::read(&head.audit_event);
         let (who, from) = view.audit_names(&calling_container(node, head));

@@ -17,7 +17,7 @@ fn renewal(session: u8, age_ms: u64) -> LeaseRenewal {
         applied: Revision(0),
         closed: false,
         left: false,
-        format: Format::FIRST,
+        format: Format::OLDEST,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Keeps the record of sent positions while this is the only manager, and stores it in a file.
 //!
 //! A missing record only weakens the detection, whereas a stale one would accuse a node. So a file that cannot be written is
-//! removed, and there is none while a release that would not update it may still be started.
+//! removed.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use swarm_domain::node::Reachability;
-use swarm_domain::{Format, NodeId, Position};
+use swarm_domain::{NodeId, Position};
 use swarm_env::{AsyncTaskScope, Env, Instant};
 use swarm_state::State;
 use tokio::sync::watch;
@@ -30,7 +30,8 @@ pub(crate) struct FreshnessRecorder {
     path: PathBuf,
     /// The end of the log at the start. Earlier views are those of the replay.
     log_end: Position,
-    is_persistent: bool,
+    /// Whether the file may exist. A manager that has never been alone touches none.
+    has_file: bool,
     down: BTreeSet<NodeId>,
 }
 
@@ -50,7 +51,7 @@ impl FreshnessRecorder {
             scope: scope.clone(),
             path,
             log_end,
-            is_persistent: bytes.is_some(),
+            has_file: bytes.is_some(),
             down: BTreeSet::new(),
         };
         let stored = bytes.and_then(|it| serde_json::from_slice::<SentPositions>(&it).ok());
@@ -101,6 +102,8 @@ impl FreshnessRecorder {
             }
             let until = deadline.filter(|it| *it > now && self.is_unconfirmed());
             let pause = until.unwrap_or(now).since(self.env.clock.instant());
+            // A view may change the nodes or the number of managers, the leadership starts the deadline, and the members tell
+            // whether this manager is alone. A session wakes the recorder when its node has connected or needs a higher limit.
             let changed = tokio::select! {
                 biased;
                 changed = views.changed() => changed,
@@ -155,6 +158,7 @@ impl FreshnessRecorder {
         if let Some(sent) = self.monitor.sent().as_mut() {
             sent.record_stored(&record);
         }
+        // Wakes the sessions that wait for their limit to be on disk.
         self.monitor.freshness.send_modify(|_| ());
         Ok(())
     }
@@ -166,8 +170,8 @@ impl FreshnessRecorder {
         let down: BTreeSet<_> = nodes_with(&view, Reachability::Unreachable).collect();
         down.difference(&self.down).for_each(|node| sent.close(*node));
         self.down = down;
-        if !self.is_persistent && view.format().has(Format::SENT_POSITIONS) {
-            self.is_persistent = true;
+        if !self.has_file && view.cluster.is_some() {
+            self.has_file = true;
             sent.mark_dirty();
         }
         sent.take_unstored(|node| view.node(node).is_some())
@@ -183,7 +187,7 @@ impl FreshnessRecorder {
 
     /// Replaces the file with a record, or removes it.
     async fn store(&self, record: Option<&SentPositions>) -> io::Result<()> {
-        if !self.is_persistent {
+        if !self.has_file {
             return Ok(());
         }
         let bytes = record.map(serde_json::to_vec).transpose()?;

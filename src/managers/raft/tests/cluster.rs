@@ -453,6 +453,20 @@ async fn member_rejects_entries_in_a_newer_format() {
     put(&leader, 2).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_raises_an_outdated_format_on_all_members() {
+    for format in (1..Format::OLDEST.0).map(Format) {
+        let cluster = Cluster::on(LogStorageFormat::Segments);
+        let members = cluster.three().await;
+        let outdated = swarm_domain::Cluster { format, ..swarm_state::fixtures::cluster() };
+        let limit = Duration::from_secs(10);
+        let created = vec![swarm_state::fixtures::create(outdated)];
+        members[0].store().propose(None, created, limit).await.unwrap();
+        put(&members[1], 1).await.unwrap();
+        assert_eq!(members[1].store().view().format(), Format::OLDEST, "a follower's write waits");
+    }
+}
+
 super::over_both! {
     one_member_keeps_everything_over_a_restart,
     queued_proposals_share_one_entry_and_all_complete,

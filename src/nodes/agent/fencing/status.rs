@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use swarm_domain::volume::lease::{ExpiredLease, FencingMode, VolumeLeaseReport};
-use swarm_domain::{Format, TaskId, Timestamp};
+use swarm_domain::{TaskId, Timestamp};
 
 use super::writer_stop::WriterStopMode;
 
@@ -30,14 +30,6 @@ pub(crate) enum VolumeLeaseState {
     Expired,
     /// They must be killed: only the managers can tell whether a successor exists.
     Revoked,
-}
-
-/// A report of a suspension of fencing that the managers have committed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CommittedSuspension {
-    pub(crate) at: Timestamp,
-    /// The cluster's format, which tells whether they have stored the suspension.
-    pub(crate) format: Format,
 }
 
 /// How far the leases are prepared for the daemon to exit while its containers keep running.

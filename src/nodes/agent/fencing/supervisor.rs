@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::task::PauseReason;
-use swarm_domain::{AssignmentSet, Format, NodeId, Timestamp};
+use swarm_domain::{AssignmentSet, NodeId, Timestamp};
 use swarm_env::{Instant, LogThrottle, files};
 use tokio::sync::watch;
 
@@ -94,7 +94,7 @@ impl WatchdogSupervisor {
         let mut stop = shared.daemon_stop.subscribe();
         loop {
             self.update().await;
-            if *stop.borrow() == DaemonStopProgress::Requested && self.finish_stop().await {
+            if *stop.borrow() == DaemonStopProgress::Requested && self.may_exit() {
                 shared.daemon_stop.send_replace(DaemonStopProgress::Prepared);
                 return;
             }
@@ -254,22 +254,10 @@ impl WatchdogSupervisor {
         });
     }
 
-    /// Returns whether the daemon may exit. While it could be followed by a version that knows no watchdog, it leaves none.
-    async fn finish_stop(&mut self) -> bool {
+    /// Whether the daemon may exit: no watchdog runs, or the managers have stored that its fencing is suspended.
+    fn may_exit(&self) -> bool {
         let Suspension { requested, active } = self.suspension;
-        if !self.is_running || requested.is_some() && requested == active {
-            return true;
-        }
-        let committed = *self.agent.shared.committed_suspension.borrow();
-        if !committed
-            .is_some_and(|it| Some(it.at) == requested && !it.format.has(Format::LEASE_WATCHDOG))
-        {
-            return false;
-        }
-        let config = self.table.config_without_deadlines();
-        self.call(&config).await;
-        self.agent.deps.watchdog.kill().await;
-        true
+        !self.is_running || requested.is_some() && requested == active
     }
 }
 

@@ -6,9 +6,7 @@
 
 use std::time::Duration;
 
-use swarm_domain::{Format, Timestamp};
-
-use crate::fencing::status::CommittedSuspension;
+use swarm_domain::Timestamp;
 
 /// How often a request is repeated until it takes effect, since the cluster's format may have been raised.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(20);
@@ -34,14 +32,13 @@ impl Suspension {
     pub(super) fn advance(
         &mut self,
         need: SuspensionNeed,
-        committed: Option<CommittedSuspension>,
+        committed: Option<Timestamp>,
         now: Timestamp,
     ) {
         match need {
             SuspensionNeed::Needed => {
                 let at = *self.requested.get_or_insert(now);
-                if committed.is_some_and(|it| it.at == at && it.format.has(Format::LEASE_WATCHDOG))
-                {
+                if committed == Some(at) {
                     self.active = Some(at);
                 } else if now.since(at) >= REPEAT_INTERVAL {
                     self.requested = Some(now);
@@ -61,16 +58,14 @@ mod tests {
     #[test]
     fn a_suspension_lasts_from_its_own_commit_until_the_leader_hears_the_node() {
         let mut suspension = Suspension::default();
-        let mut is_active = |need, at, format| {
-            let committed = CommittedSuspension { at: Timestamp(at), format };
-            suspension.advance(need, Some(committed), Timestamp(5));
+        let mut is_active = |need, at| {
+            suspension.advance(need, Some(Timestamp(at)), Timestamp(5));
             suspension.active.is_some()
         };
-        assert!(!is_active(Needed, 4, Format::NEWEST), "an earlier request");
-        assert!(!is_active(Needed, 5, Format(7)), "the managers have not stored it");
-        assert!(is_active(Needed, 5, Format::NEWEST));
-        assert!(is_active(UntilHeard, 5, Format::NEWEST));
-        assert!(!is_active(Needless, 5, Format::NEWEST));
+        assert!(!is_active(Needed, 4), "an earlier request");
+        assert!(is_active(Needed, 5));
+        assert!(is_active(UntilHeard, 5));
+        assert!(!is_active(Needless, 5));
     }
 
     #[test]
@@ -78,7 +73,7 @@ mod tests {
         let at = Timestamp(5);
         let mut suspension = Suspension { requested: Some(at), active: None };
         let later = at.after(REPEAT_INTERVAL);
-        suspension.advance(Needed, Some(CommittedSuspension { at, format: Format(7) }), later);
+        suspension.advance(Needed, None, later);
         assert_eq!(suspension, Suspension { requested: Some(later), active: None });
     }
 }

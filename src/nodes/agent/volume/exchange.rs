@@ -44,7 +44,7 @@ impl VolumeManager {
                 break;
             }
         }
-        // Managers of format 4 do not keep tasks from starting meanwhile.
+        // The marker keeps containers from starting on the volume meanwhile.
         let was_unmarked = marker::read(root).is_none();
         if was_unmarked {
             let marker = NonCurrentCopyMarker {

@@ -23,7 +23,7 @@ use super::blocks::BlockHasher;
 use super::{VolumeManager, encoded};
 
 /// How long the target node of a volume transfer waits for the source node to report whether the direct connection was
-/// established. Nodes of earlier releases never send that report.
+/// established.
 const CONNECT_REPORT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout for the target node's first message on the direct node-to-node connection of a volume transfer.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,7 +3,7 @@
 use swarm_domain::network::endpoint::Endpoint;
 use swarm_domain::node::assignment::AssignmentItem;
 use swarm_domain::task::Slot;
-use swarm_domain::{Format, Service, ServiceId, ServiceSpec};
+use swarm_domain::{Service, ServiceId, ServiceSpec};
 
 use super::super::zone::fixtures::{ME, ip, set, task};
 use super::*;
@@ -119,7 +119,7 @@ fn a_task_with_its_own_servers_gets_only_the_clusters_names() {
         let mut spec = ServiceSpec::default();
         let dns = spec.task_template.container_spec.dns_config.get_or_insert_default();
         dns.nameservers = vec![server.to_owned()];
-        let (_, version) = Service::create(ServiceId::from_bytes([7; 16]), spec, Format::NEWEST);
+        let (_, version) = Service::create(ServiceId::from_bytes([7; 16]), spec);
         let mut set = set();
         set.insert(AssignmentItem::SpecVersion(Arc::new(version)));
         Zone::default().next(&set, ME, &BTreeMap::new())

@@ -8,7 +8,7 @@ use super::alert_address::{AlertAddress, AlertProtocol, placeholder};
 use super::notification::AlertChannel;
 use crate::collections::DynSort as _;
 use crate::service::ServiceSpec;
-use crate::{Extra, Format, Nanos, Timestamp};
+use crate::{Extra, Nanos, Timestamp};
 
 /// Highest number of alerts in a cluster.
 const MAX_ALERTS: usize = 100;
@@ -160,17 +160,6 @@ impl Alert {
             AlertChannel::Heartbeat => &self.heartbeat,
         };
         Some(address.as_str()).filter(|it| !it.is_empty())
-    }
-
-    /// The first data format version whose managers accept the alert.
-    #[must_use]
-    pub fn required_format(&self) -> Format {
-        let is_plain = |it: AlertAddress| {
-            it.login.is_none() && self.webhook.to_ascii_lowercase().starts_with("http")
-        };
-        let has_plain_url =
-            self.webhook.is_empty() || AlertAddress::parse(&self.webhook).is_ok_and(is_plain);
-        if self.has_condition() && has_plain_url { Format::ALERTS } else { Format::NOTIFICATIONS }
     }
 
     /// The alerts that every cluster has. Users replace one by setting an alert of the same name.

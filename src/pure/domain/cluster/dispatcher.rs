@@ -7,8 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::timing::Timing;
+use crate::Nanos;
 use crate::container::is_false;
-use crate::{Format, Nanos};
 
 const DOCKER_DEFAULT: Nanos = Nanos::from_secs(5);
 /// The longest heartbeat period that can be set.
@@ -61,15 +61,13 @@ impl DispatcherSpec {
     /// they were shown, which changes nothing.
     ///
     /// # Errors
-    /// Fails if the period is out of range, or cannot be stored yet.
-    pub fn updated(&self, sent: Nanos, nodes: usize, format: Format) -> Result<Self, String> {
+    /// Fails if the period is out of range.
+    pub fn updated(&self, sent: Nanos, nodes: usize) -> Result<Self, String> {
         if sent == self.shown_period(nodes) {
             return Ok(self.clone());
         }
-        let mut next = Self::chosen(sent);
+        let next = Self::chosen(sent);
         next.validate()?;
-        // A manager of an earlier release has shown the default, and would drop the flag.
-        next.is_explicit &= format.has(Format::EXPLICIT_HEARTBEAT);
         Ok(next)
     }
 
@@ -93,22 +91,19 @@ mod tests {
     fn five_seconds_count_only_if_a_user_has_chosen_them() {
         let unset = DispatcherSpec::default();
         assert_eq!((unset.chosen_period(), unset.shown_period(3)), (None, Nanos(256_000_000)));
-        assert_eq!(unset.updated(unset.shown_period(600), 600, Format::NEWEST), Ok(unset.clone()));
-        let chosen = unset.updated(DOCKER_DEFAULT, 3, Format::NEWEST).unwrap();
+        assert_eq!(unset.updated(unset.shown_period(600), 600), Ok(unset.clone()));
+        let chosen = unset.updated(DOCKER_DEFAULT, 3).unwrap();
         assert_eq!(
             (chosen.chosen_period(), chosen.shown_period(3)),
             (Some(Duration::from_secs(5)), DOCKER_DEFAULT)
         );
-        assert_eq!(chosen.updated(DOCKER_DEFAULT, 3, Format::NEWEST), Ok(chosen.clone()));
-        assert_eq!(chosen.updated(Nanos(0), 3, Format::NEWEST), Ok(unset.clone()));
-        assert_eq!(unset.updated(DOCKER_DEFAULT, 3, Format(6)), Ok(unset));
+        assert_eq!(chosen.updated(DOCKER_DEFAULT, 3), Ok(chosen.clone()));
+        assert_eq!(chosen.updated(Nanos(0), 3), Ok(unset.clone()));
     }
 
     #[test]
     fn a_period_out_of_range_is_refused() {
-        let error = DispatcherSpec::default()
-            .updated(Nanos::from_secs(601), 3, Format::NEWEST)
-            .unwrap_err();
+        let error = DispatcherSpec::default().updated(Nanos::from_secs(601), 3).unwrap_err();
         assert!(error.contains("HeartbeatPeriod must be at most 10m"), "{error}");
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Cluster;
 use super::alert::Alert;
-use crate::{Format, Timestamp};
+use crate::Timestamp;
 
 /// What a new leader needs to continue the notifications of the old one. The API never returns it as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,7 +105,7 @@ impl Cluster {
         let error = outcome.clone().err();
         let is_repeated = self.last_delivery(alert, channel).is_some_and(|it| it.error == error)
             && (error.is_some() || channel == AlertChannel::Heartbeat);
-        if is_repeated || !self.format.has(Format::NOTIFICATIONS) {
+        if is_repeated {
             return;
         }
         let address = alert.address(channel).unwrap_or_default().to_owned();

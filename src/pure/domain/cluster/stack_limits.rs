@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 
 pub use self::permission::{StackPermission, is_same_location};
 use super::ClusterSpec;
+use crate::ServiceSpec;
 use crate::access::stack_of;
 use crate::collections::DynSort as _;
 use crate::container::device_request::DeviceKind;
 use crate::git_source::GitUrl;
 use crate::text::shell;
-use crate::{Format, ServiceSpec};
 
 /// The limits of one stack. An absent quota or an empty list of domains means no limit.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -87,16 +87,6 @@ impl StackLimits {
         let locations = self.backup_locations.iter().cloned().map(StackPermission::BackupLocation);
         let labels = self.backup_labels.iter().cloned().map(StackPermission::BackupLabel);
         locations.chain(labels).try_for_each(|it| it.check())
-    }
-
-    /// Returns the oldest data format whose managers enforce these limits.
-    #[must_use]
-    pub const fn minimum_format(&self) -> Format {
-        if self.buildkit || !self.backup_labels.is_empty() {
-            Format::STACK_PERMISSIONS
-        } else {
-            Format::STACK_LIMITS
-        }
     }
 }
 

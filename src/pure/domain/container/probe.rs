@@ -150,13 +150,6 @@ impl Probes {
         ProbeKind::ALL.into_iter().zip(all).filter_map(|(kind, it)| Some((kind, it.as_ref()?)))
     }
 
-    /// The keys of the labels whose values are durations.
-    pub(crate) fn duration_labels() -> impl Iterator<Item = String> {
-        let settings = ["interval", "timeout", "delay", "deadline"];
-        let labels = ProbeKind::ALL.into_iter().map(ProbeKind::label);
-        labels.flat_map(move |label| settings.map(|setting| format!("{label}.{setting}")))
-    }
-
     /// Whether two services have identical probe labels.
     #[must_use]
     pub fn are_same(one: &ServiceSpec, other: &ServiceSpec) -> bool {

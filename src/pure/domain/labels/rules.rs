@@ -1,11 +1,8 @@
 //! The rules of each label family. No `match` here has a wildcard arm, so a new family must be added to every rule.
 
-use super::{
-    FAILOVER_EVERY, FAILOVER_MAX_AGE, LabelFamily, LabelTarget, SCHEDULE_DEADLINE, TIMEOUT,
-    TRAFFIC_EJECTION_TIME, TRAFFIC_TIMEOUT,
-};
+use super::{LabelFamily, LabelTarget};
+use crate::ServiceSpec;
 use crate::access::swarm_api;
-use crate::backup::plan::BackupPlan;
 use crate::cluster::ClusterSpec;
 use crate::container::hook::Hooks;
 use crate::container::probe::Probes;
@@ -19,7 +16,6 @@ use crate::service::placement::labels::{PlacementLabels, PlacementStrategy};
 use crate::service::placement::spread::SpreadConstraint;
 use crate::service::stateful::ReplicaOrderingPolicy;
 use crate::volume::failover::FailoverPolicy;
-use crate::{Format, ServiceSpec};
 
 /// The role that is required to set a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,15 +43,6 @@ pub enum TaskReplacementOnLabelChange {
     /// This is for labels that earlier releases changed without replacing tasks: with `IfDifferent`, upgrading the
     /// managers would restart those tasks.
     ForcedOnUpdate(fn(&ServiceSpec, &ServiceSpec) -> bool),
-}
-
-/// A data format version that the cluster must have reached before it can store a label.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DataFormatRequirement {
-    /// The oldest data format version whose managers support the label.
-    pub format: Format,
-    /// The feature's name for the error message, in the plural.
-    pub feature: &'static str,
 }
 
 impl LabelFamily {
@@ -315,163 +302,6 @@ impl LabelFamily {
             | Self::Tolerate
             | Self::Traffic
             | Self::Writable => TaskReplacementOnLabelChange::Never,
-        }
-    }
-
-    /// The data format version that the cluster must have reached before a service can use this label family (the labels
-    /// with a common prefix).
-    #[must_use]
-    pub const fn minimum_format(self) -> Option<DataFormatRequirement> {
-        let (format, feature) = match self {
-            Self::Api => (Format::ACCESS, "containers with access to the swarm API"),
-            Self::Failover => (Format::VOLUME_FAILOVER, "volumes with failover"),
-            Self::NetworkRules => (Format::NETWORK_RULES, "network policies"),
-            Self::Schedule => (Format::SCHEDULES, "cron jobs"),
-            Self::Traffic => (Format::SERVICE_TRAFFIC, "settings for traffic between services"),
-            Self::Acme
-            | Self::Backup
-            | Self::Balance
-            | Self::Certificate
-            | Self::Container
-            | Self::Data
-            | Self::DataGroup
-            | Self::DataUnmounted
-            | Self::Disruption
-            | Self::Dns
-            | Self::Front
-            | Self::Hook
-            | Self::ImageStore
-            | Self::NonRoot
-            | Self::Once
-            | Self::OneOff
-            | Self::Placement
-            | Self::PlacementPrefer
-            | Self::PlacementSkew
-            | Self::Ports
-            | Self::Priority
-            | Self::Probe
-            | Self::Rebalance
-            | Self::Builder
-            | Self::Relay
-            | Self::Route
-            | Self::Devices
-            | Self::SecretVariables
-            | Self::Shared
-            | Self::SnapshotOf
-            | Self::Spread
-            | Self::Ssh
-            | Self::Stateful
-            | Self::Stopped
-            | Self::Taint
-            | Self::Timeout
-            | Self::Tolerate
-            | Self::Writable => return None,
-        };
-        Some(DataFormatRequirement { format, feature })
-    }
-
-    /// The values that are durations among the labels of a service and its volumes, limited to this label family (the
-    /// labels with a common prefix).
-    pub(super) fn durations(self, spec: &ServiceSpec) -> Vec<String> {
-        let keys = match self {
-            Self::Backup => {
-                let mounts = spec.task_template.containers().flat_map(|it| &it.mounts);
-                return mounts
-                    .filter_map(BackupPlan::from_labels)
-                    .map(|plan| plan.timeout)
-                    .collect();
-            }
-            Self::Failover => vec![FAILOVER_EVERY.to_owned(), FAILOVER_MAX_AGE.to_owned()],
-            Self::Probe => Probes::duration_labels().collect(),
-            Self::Schedule => vec![SCHEDULE_DEADLINE.to_owned()],
-            Self::Timeout => vec![TIMEOUT.to_owned()],
-            Self::Traffic => vec![TRAFFIC_EJECTION_TIME.to_owned(), TRAFFIC_TIMEOUT.to_owned()],
-            Self::Acme
-            | Self::Api
-            | Self::Balance
-            | Self::Certificate
-            | Self::Container
-            | Self::Data
-            | Self::DataGroup
-            | Self::DataUnmounted
-            | Self::Disruption
-            | Self::Dns
-            | Self::Front
-            | Self::Hook
-            | Self::ImageStore
-            | Self::NetworkRules
-            | Self::NonRoot
-            | Self::Once
-            | Self::OneOff
-            | Self::Placement
-            | Self::PlacementPrefer
-            | Self::PlacementSkew
-            | Self::Ports
-            | Self::Priority
-            | Self::Rebalance
-            | Self::Builder
-            | Self::Relay
-            | Self::Route
-            | Self::Devices
-            | Self::SecretVariables
-            | Self::Shared
-            | Self::SnapshotOf
-            | Self::Spread
-            | Self::Ssh
-            | Self::Stateful
-            | Self::Stopped
-            | Self::Taint
-            | Self::Tolerate
-            | Self::Writable => Vec::new(),
-        };
-        keys.iter().filter_map(|key| spec.labels.get(key)).map(|it| it.trim().to_owned()).collect()
-    }
-
-    /// The data format version that a node's agent must support to run a task with the family's labels. An older agent
-    /// would ignore them.
-    #[must_use]
-    pub const fn minimum_agent(self) -> Format {
-        match self {
-            Self::Api | Self::Hook | Self::Probe | Self::Timeout => Format::TASK_LABELS,
-            Self::Acme
-            | Self::Backup
-            | Self::Balance
-            | Self::Certificate
-            | Self::Container
-            | Self::Data
-            | Self::DataGroup
-            | Self::DataUnmounted
-            | Self::Disruption
-            | Self::Dns
-            | Self::Failover
-            | Self::Front
-            | Self::ImageStore
-            | Self::NetworkRules
-            | Self::NonRoot
-            | Self::Once
-            | Self::OneOff
-            | Self::Placement
-            | Self::PlacementPrefer
-            | Self::PlacementSkew
-            | Self::Ports
-            | Self::Priority
-            | Self::Rebalance
-            | Self::Builder
-            | Self::Relay
-            | Self::Route
-            | Self::Schedule
-            | Self::Devices
-            | Self::SecretVariables
-            | Self::Shared
-            | Self::SnapshotOf
-            | Self::Spread
-            | Self::Ssh
-            | Self::Stateful
-            | Self::Stopped
-            | Self::Taint
-            | Self::Tolerate
-            | Self::Traffic
-            | Self::Writable => Format::FIRST,
         }
     }
 }

@@ -44,46 +44,8 @@ fn deployers_set_no_labels_on_networks_secrets_and_configs() {
     }
 }
 
-#[test]
-fn labels_require_a_format_of_managers_and_agents() {
-    let formats = |labels: Value| {
-        let spec = service(&labels);
-        let of_managers = spec.label_format_requirements().map(|it| it.format).max();
-        (of_managers.unwrap_or_default().0, spec.minimum_agent_for_labels().0)
-    };
-    assert_eq!(formats(json!({ROUTE: "shop.test", "team": "a"})), (1, 1));
-    assert_eq!(formats(json!({SCHEDULE: "@daily"})), (4, 1));
-    assert_eq!(formats(json!({PROBE_READINESS: "tcp://:80"})), (1, 4));
-    assert_eq!(formats(json!({TRAFFIC_HTTP: "80"})), (5, 1));
-    assert_eq!(formats(json!({BALANCE: "least-connections"})), (5, 1));
-    assert_eq!(formats(json!({API: "viewer"})), (4, 4));
-    assert_eq!(formats(json!({API: "engine"})), (1, 4));
-}
-
-#[test]
-fn a_duration_in_days_requires_format_5() {
-    let requires_format_5 =
-        |spec: &ServiceSpec| spec.label_format_requirements().any(|it| it.format == Format(5));
-    for key in [TIMEOUT, SCHEDULE_DEADLINE, "swarm.probe.startup.delay"] {
-        assert!(requires_format_5(&service(&json!({key: "1d"}))), "{key}");
-        assert!(!requires_format_5(&service(&json!({key: "24h"}))), "{key}");
-    }
-    let mut spec = service(&json!({"swarm.probe.startup.header.timeout": "1d"}));
-    assert!(!requires_format_5(&spec));
-    let options = json!({"Labels": {"swarm.backup.timeout": "1d"}});
-    let mounts = json!([{"Type": "volume", "Source": "data", "VolumeOptions": options}]);
-    spec.task_template.container_spec.mounts = serde_json::from_value(mounts).unwrap();
-    assert!(requires_format_5(&spec));
-}
-
-/// The scheduler's filter can tell only whether an agent knows this format.
-#[test]
-fn no_label_requires_an_agent_that_the_scheduler_cannot_recognize() {
-    assert!(LabelFamily::all().all(|family| Format::TASK_LABELS.has(family.minimum_agent())));
-}
-
 fn created(spec: &ServiceSpec) -> Service {
-    Service::create(ServiceId::from_bytes([1; 16]), spec.clone(), Format::NEWEST).0
+    Service::create(ServiceId::from_bytes([1; 16]), spec.clone()).0
 }
 
 #[test]
@@ -104,7 +66,7 @@ fn an_upgrade_does_not_replace_tasks_whose_api_role_was_changed_earlier() {
 fn a_rollback_of_the_api_role_keeps_the_tasks_that_were_not_replaced_yet() {
     let viewer = service(&json!({API: "viewer"}));
     let (updated, operator) =
-        created(&viewer).with_spec(service(&json!({API: "operator"})), &viewer, Format::NEWEST);
+        created(&viewer).with_spec(service(&json!({API: "operator"})), &viewer);
     let versions = (&viewer.clone().into(), &*operator.spec);
     let (rolled_back, restored) = updated.rolled_back(versions, Timestamp(1), String::new());
     assert_eq!(TaskSpecDifference::between(&viewer, &restored.spec), TaskSpecDifference::Same);
@@ -112,7 +74,7 @@ fn a_rollback_of_the_api_role_keeps_the_tasks_that_were_not_replaced_yet() {
         TaskSpecDifference::between(&operator.spec, &restored.spec),
         TaskSpecDifference::Different
     );
-    let (_, without) = rolled_back.with_spec(service(&json!({})), &restored.spec, Format::NEWEST);
+    let (_, without) = rolled_back.with_spec(service(&json!({})), &restored.spec);
     for earlier in [&viewer, &*operator.spec] {
         assert_eq!(
             TaskSpecDifference::between(earlier, &without.spec),
@@ -128,7 +90,7 @@ fn changing_the_api_role_does_not_start_a_cron_job() {
         ..service(&json!({API: role, SCHEDULE: "@daily"}))
     };
     let before = created(&cron_job("operator"));
-    let (after, _) = before.with_spec(cron_job("viewer"), &cron_job("operator"), Format::NEWEST);
+    let (after, _) = before.with_spec(cron_job("viewer"), &cron_job("operator"));
     assert_eq!(after.job, before.job);
 }
 

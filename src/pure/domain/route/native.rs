@@ -172,7 +172,7 @@ pub(super) fn page(labels: &Labels) -> Option<String> {
 }
 
 /// Whether a service's tasks receive paths as clients sent them. It also applies to Traefik routes.
-pub(crate) fn wants_raw_path(labels: &Labels) -> bool {
+pub(super) fn wants_raw_path(labels: &Labels) -> bool {
     labels.get(crate::labels::ROUTE_RAW_PATH).is_some_and(|it| is_on(it))
 }
 

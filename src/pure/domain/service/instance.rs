@@ -13,9 +13,7 @@ use super::versions::ServiceVersionHealth;
 use crate::container::{Healthcheck, null_default};
 use crate::network::NetworkAttachmentSpec;
 use crate::validate::InvalidField;
-use crate::{
-    Extra, Format, Labels, Nanos, Service, ServiceId, ServiceSpec, SpecVersion, Timestamp,
-};
+use crate::{Extra, Labels, Nanos, Service, ServiceId, ServiceSpec, SpecVersion, Timestamp};
 
 /// Highest number of instances of one service.
 pub const MAX_INSTANCES: usize = 100;
@@ -323,7 +321,7 @@ impl Service {
 
     /// An external service with its first instance.
     #[must_use]
-    pub fn external(id: ServiceId, first: ExternalInstance, format: Format) -> (Self, SpecVersion) {
+    pub fn external(id: ServiceId, first: ExternalInstance) -> (Self, SpecVersion) {
         let registration = &first.registration;
         let mut spec = ServiceSpec {
             name: registration.name.clone(),
@@ -336,7 +334,7 @@ impl Service {
             networks.map(|target| NetworkAttachmentSpec { target, ..Default::default() });
         spec.task_template.networks = networks.collect();
         IMAGE.clone_into(&mut spec.task_template.container_spec.image);
-        let (service, version) = Self::create(id, spec, format);
+        let (service, version) = Self::create(id, spec);
         (Self { instances: vec![first], trial: ServiceVersionHealth::Passed, ..service }, version)
     }
 }

@@ -10,7 +10,7 @@ use super::time_zone::TimeZoneDatabase;
 use super::versions::TaskSpecDifference;
 use crate::text::duration::DurationSyntax;
 use crate::volume::mount::VolumeAffinity;
-use crate::{Format, Labels, Nanos, Service, ServiceSpec, Task, Timestamp};
+use crate::{Labels, Nanos, Service, ServiceSpec, Task, Timestamp};
 
 /// The label with the times at which a job runs: a cron expression.
 pub const LABEL_SCHEDULE: &str = crate::labels::SCHEDULE;
@@ -245,20 +245,17 @@ pub fn remove_schedule(labels: &mut Labels) {
 
 #[doc(hidden)]
 impl ServiceSpec {
-    /// Whether the service is a cron job. The schedule label has no effect if the cluster's data format version predates
-    /// cron jobs.
+    /// Whether the service is a cron job.
     #[must_use]
-    pub fn runs_by_clock(&self, format: Format) -> bool {
-        format.has(Format::SCHEDULES)
-            && self.mode.is_job()
-            && self.labels.contains_key(LABEL_SCHEDULE)
+    pub fn has_schedule(&self) -> bool {
+        self.mode.is_job() && self.labels.contains_key(LABEL_SCHEDULE)
     }
 
     /// Whether updating a job from this spec to `next` starts a run. A cron job runs only if the update is forced, and
     /// removing its schedule starts no run by itself.
     #[must_use]
-    pub fn job_runs_on_update(&self, next: &Self, format: Format) -> bool {
-        if next.runs_by_clock(format) {
+    pub fn job_runs_on_update(&self, next: &Self) -> bool {
+        if next.has_schedule() {
             return next.task_template.force_update != self.task_template.force_update;
         }
         let is_changed =
@@ -269,8 +266,7 @@ impl ServiceSpec {
     /// Whether rolling a job back from this spec to `previous` starts a run: not if either spec has a schedule.
     #[must_use]
     pub fn job_runs_on_rollback(&self, previous: &Self) -> bool {
-        let has_schedule = |spec: &Self| spec.runs_by_clock(Format::NEWEST);
-        self.mode.is_job() && !has_schedule(self) && !has_schedule(previous)
+        self.mode.is_job() && !self.has_schedule() && !previous.has_schedule()
     }
 
     /// The longest time that a task of a job may run.
@@ -324,25 +320,24 @@ impl Service {
 
     /// The job's iteration number in Docker's API. It includes a requested run that has not started yet.
     #[must_use]
-    pub fn job_iteration(&self, spec: &ServiceSpec, format: Format) -> u64 {
+    pub fn job_iteration(&self, spec: &ServiceSpec) -> u64 {
         let Some(run) = self.job else { return 0 };
-        let last = self.cron_history.runs.last().filter(|_| self.is_cron_job(spec, format));
+        let last = self.cron_history.runs.last().filter(|_| self.is_cron_job(spec));
         last.map_or(run.iteration, |last| last.number + u64::from(run.is_requested()))
     }
 
     /// Whether the service is a cron job. After its schedule is removed, a cron job gets no further scheduled runs but
     /// still counts as a cron job. It becomes an ordinary job when a user runs it or changes its tasks.
     #[must_use]
-    pub fn is_cron_job(&self, spec: &ServiceSpec, format: Format) -> bool {
+    pub fn is_cron_job(&self, spec: &ServiceSpec) -> bool {
         let had_schedule = self.cron_history.last_scheduled.0 > 0;
-        spec.runs_by_clock(format)
-            || had_schedule && self.job.is_some_and(|run| !run.is_requested())
+        spec.has_schedule() || had_schedule && self.job.is_some_and(|run| !run.is_requested())
     }
 
     /// Whether the service is a cron job that has no run in progress.
     #[must_use]
-    pub fn is_idle_cron_job(&self, spec: &ServiceSpec, format: Format) -> bool {
-        self.is_cron_job(spec, format) && self.cron_history.active_runs().next().is_none()
+    pub fn is_idle_cron_job(&self, spec: &ServiceSpec) -> bool {
+        self.is_cron_job(spec) && self.cron_history.active_runs().next().is_none()
     }
 }
 

@@ -94,11 +94,6 @@ impl CronJobTimes {
     }
 }
 
-/// Whether a schedule has `?` or `@every`, which releases before data format version 5 cannot parse.
-pub(crate) fn has_extended_syntax(schedule: &str) -> bool {
-    schedule.contains('?') || schedule.contains(INTERVAL_PREFIX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -124,6 +119,5 @@ mod tests {
             assert!(CronJobTimes::new(schedule, "UTC").unwrap_err().contains("at least 10s"));
         }
         assert!(CronJobTimes::new("@every 1h", "Berlin").is_err());
-        assert!(has_extended_syntax("@every 1h") && !has_extended_syntax("@daily"));
     }
 }

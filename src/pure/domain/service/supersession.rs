@@ -10,7 +10,6 @@ use super::ServiceSpec;
 use super::changes::changes;
 use super::update_cause::RollbackOrigin;
 use super::versions::TaskSpecDifference;
-use crate::Format;
 use crate::stack::labels::LABEL_LAST_DEPLOY;
 
 /// The maximum number of fields that a message names.
@@ -96,10 +95,9 @@ impl SpecChange<'_> {
         }
         // A new run ends the one before it, except in a cron job.
         let has_started_run = after.mode.is_job()
-            && !after.runs_by_clock(Format::NEWEST)
-            && before.is_none_or(|it| it.job_runs_on_update(after, Format::NEWEST));
-        (has_started_run && after.job_runs_on_update(now, Format::NEWEST))
-            .then_some(Supersession::RunAgain)
+            && !after.has_schedule()
+            && before.is_none_or(|it| it.job_runs_on_update(after));
+        (has_started_run && after.job_runs_on_update(now)).then_some(Supersession::RunAgain)
     }
 }
 

@@ -21,8 +21,7 @@ use crate::{Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskStat
 /// version that has not proved to work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum ServiceVersionHealth {
-    /// The version of the service has run successfully, or was not monitored. In clusters below data format version 3,
-    /// every service version has this value.
+    /// The version of the service has run successfully, or was not monitored.
     #[default]
     Passed,
     /// The version of the service has not yet been seen to work or to fail.
@@ -118,21 +117,17 @@ impl Task {
 impl Service {
     /// A new service with its first version.
     #[must_use]
-    pub fn create(id: ServiceId, spec: ServiceSpec, format: Format) -> (Self, SpecVersion) {
+    pub fn create(id: ServiceId, spec: ServiceSpec) -> (Self, SpecVersion) {
         let job = spec.mode.is_job().then_some(JobRun::FIRST);
-        let service = Self { trial: initial_health(format), job, ..Self::new(id, &spec.name, 1) };
+        let service =
+            Self { trial: ServiceVersionHealth::Open, job, ..Self::new(id, &spec.name, 1) };
         service.with_version(1, Arc::new(spec))
     }
 
     /// Returns the service updated to a new spec, together with the new spec version. `current` is the spec that the
     /// service has now.
     #[must_use]
-    pub fn with_spec(
-        &self,
-        mut spec: ServiceSpec,
-        current: &ServiceSpec,
-        format: Format,
-    ) -> (Self, SpecVersion) {
+    pub fn with_spec(&self, mut spec: ServiceSpec, current: &ServiceSpec) -> (Self, SpecVersion) {
         if labels_force_update(current, &spec) {
             self.force_update(&mut spec, current);
         }
@@ -145,10 +140,10 @@ impl Service {
         };
         // A forced restart is not a new version, so its failure does not count against the version.
         let is_one = is_one_version(&spec, current);
-        let trial = if is_different && !is_one { initial_health(format) } else { self.trial };
-        let runs_again = current.job_runs_on_update(&spec, format);
+        let trial = if is_different && !is_one { ServiceVersionHealth::Open } else { self.trial };
+        let runs_again = current.job_runs_on_update(&spec);
         let job = self.job.map(|run| if runs_again { run.next(self.next_version()) } else { run });
-        let previous = match (self.effective_health(format), is_one) {
+        let previous = match (self.effective_health(), is_one) {
             (ServiceVersionHealth::Passed, false) => Some(self.current),
             // If there is no earlier version, a rollback changes nothing and succeeds. Clients expect this after a
             // service has only been scaled.
@@ -182,7 +177,7 @@ impl Service {
         };
         let next = Self {
             trial: ServiceVersionHealth::Passed,
-            previous: (self.effective_health(Format::FIRST) != ServiceVersionHealth::Failed)
+            previous: (self.health_by_update() != ServiceVersionHealth::Failed)
                 .then_some(self.current),
             // A job has no running tasks to update, so it runs again instead, unless it is a cron job.
             update: self.job.is_none().then_some(status),
@@ -249,10 +244,15 @@ impl Service {
 
     /// The health of the current version at the time a user changes the service. A version without known failures counts
     /// as working, so that a rollback does not skip a version that was only scaled or just created.
-    fn effective_health(&self, format: Format) -> ServiceVersionHealth {
-        if self.trial == ServiceVersionHealth::Passed && format.has(Format::LASTING_UPDATES) {
-            return ServiceVersionHealth::Passed;
+    fn effective_health(&self) -> ServiceVersionHealth {
+        match self.trial {
+            ServiceVersionHealth::Passed => ServiceVersionHealth::Passed,
+            ServiceVersionHealth::Open | ServiceVersionHealth::Failed => self.health_by_update(),
         }
+    }
+
+    /// The health of the current version, where a running or paused update to it outweighs an earlier success.
+    fn health_by_update(&self) -> ServiceVersionHealth {
         let update = self.update.as_ref().filter(|it| it.target == self.current);
         match (self.trial, update.map(|it| it.state)) {
             (ServiceVersionHealth::Failed, _) | (_, Some(UpdateState::Paused)) => {
@@ -310,20 +310,10 @@ fn with_replicas_of(spec: &Arc<ServiceSpec>, other: &ServiceSpec) -> Arc<Service
     }
 }
 
-fn initial_health(format: Format) -> ServiceVersionHealth {
-    if format.has(Format::LASTING_UPDATES) {
-        ServiceVersionHealth::Open
-    } else {
-        ServiceVersionHealth::Passed
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::service::mode::Mode;
-
-    const FORMAT: Format = Format::LASTING_UPDATES;
 
     fn spec(image: &str) -> ServiceSpec {
         let mut spec = ServiceSpec { name: "web".to_owned(), ..ServiceSpec::default() };
@@ -333,18 +323,17 @@ mod tests {
 
     #[test]
     fn a_rollback_returns_to_the_last_version_that_worked() {
-        let (mut service, first) =
-            Service::create(ServiceId::from_bytes([1; 16]), spec("a"), FORMAT);
+        let (mut service, first) = Service::create(ServiceId::from_bytes([1; 16]), spec("a"));
         assert_eq!(service.trial, ServiceVersionHealth::Open);
         service.trial = ServiceVersionHealth::Passed;
-        let (mut service, broken) = service.with_spec(spec("broken"), &first.spec, FORMAT);
+        let (mut service, broken) = service.with_spec(spec("broken"), &first.spec);
         service.trial = ServiceVersionHealth::Failed;
         // A new label does not change the tasks, so the version counts as failed like the one before.
         let mut labelled = spec("broken");
         labelled.labels.insert("a".to_owned(), "b".to_owned());
-        let (service, labelled) = service.with_spec(labelled, &broken.spec, FORMAT);
+        let (service, labelled) = service.with_spec(labelled, &broken.spec);
         assert_eq!((service.trial, service.previous), (ServiceVersionHealth::Failed, Some(1)));
-        let (mut service, _) = service.with_spec(spec("c"), &labelled.spec, FORMAT);
+        let (mut service, _) = service.with_spec(spec("c"), &labelled.spec);
         assert_eq!((service.current, service.previous), (4, Some(1)));
         service.trial = ServiceVersionHealth::Passed;
         let back = (&first.spec, &*first.spec);
@@ -356,11 +345,11 @@ mod tests {
 
     #[test]
     fn rollback_skips_failed_versions_and_uses_unproven_ones_last() {
-        let (service, first) = Service::create(ServiceId::from_bytes([1; 16]), spec("a"), FORMAT);
-        let (next, _) = service.with_spec(spec("b"), &first.spec, FORMAT);
+        let (service, first) = Service::create(ServiceId::from_bytes([1; 16]), spec("a"));
+        let (next, _) = service.with_spec(spec("b"), &first.spec);
         assert_eq!(next.previous, Some(1));
         let failed = Service { trial: ServiceVersionHealth::Failed, ..service };
-        let (next, _) = failed.with_spec(spec("b"), &first.spec, FORMAT);
+        let (next, _) = failed.with_spec(spec("b"), &first.spec);
         assert_eq!(next.previous, None);
         let back = (&first.spec, &*first.spec);
         let (back, _) = failed.rolled_back(back, Timestamp(9), String::new());
@@ -369,14 +358,14 @@ mod tests {
 
     #[test]
     fn rollback_skips_equivalent_versions_and_keeps_the_replica_count() {
-        let (service, first) = Service::create(ServiceId::from_bytes([1; 16]), spec("a"), FORMAT);
-        let (service, bad) = service.with_spec(spec("bad"), &first.spec, FORMAT);
+        let (service, first) = Service::create(ServiceId::from_bytes([1; 16]), spec("a"));
+        let (service, bad) = service.with_spec(spec("bad"), &first.spec);
         let mut wish = (*bad.spec).clone();
         wish.mode = Mode::Replicated { replicas: Some(3) };
-        let (service, scaled) = service.with_spec(wish.clone(), &bad.spec, FORMAT);
+        let (service, scaled) = service.with_spec(wish.clone(), &bad.spec);
         wish.task_template.force_update += 1;
-        let (service, forced) = service.with_spec(wish.clone(), &scaled.spec, FORMAT);
-        let (service, again) = service.with_spec(wish, &forced.spec, FORMAT);
+        let (service, forced) = service.with_spec(wish.clone(), &scaled.spec);
+        let (service, again) = service.with_spec(wish, &forced.spec);
         assert_eq!((service.current, service.previous), (5, Some(1)));
         let to = (&first.spec, &*again.spec);
         let (back, version) = service.rolled_back(to, Timestamp(9), String::new());
@@ -384,51 +373,31 @@ mod tests {
         assert_eq!(version.spec.task_template, first.spec.task_template);
         assert_eq!(back.previous, Some(5), "the way back again");
         // Without another version there is nothing to return to, and that is no error.
-        let (only, spec) = Service::create(ServiceId::from_bytes([1; 16]), spec("a"), FORMAT);
+        let (only, spec) = Service::create(ServiceId::from_bytes([1; 16]), spec("a"));
         let mut more = (*spec.spec).clone();
         more.mode = Mode::Replicated { replicas: Some(3) };
-        assert_eq!(only.with_spec(more, &spec.spec, FORMAT).0.previous, Some(1));
+        assert_eq!(only.with_spec(more, &spec.spec).0.previous, Some(1));
     }
 
     #[test]
     fn a_job_reruns_when_its_template_changes_or_it_is_forced() {
         let mut job = spec("a");
         job.mode = Mode::ReplicatedJob { max_concurrent: Some(2), total_completions: Some(2) };
-        let (service, first) = Service::create(ServiceId::from_bytes([1; 16]), job, FORMAT);
+        let (service, first) = Service::create(ServiceId::from_bytes([1; 16]), job);
         let run = |service: &Service| service.job.map(|run| (run.iteration, run.since));
         assert_eq!(run(&service), Some((0, 1)));
         let mut wish = (*first.spec).clone();
         wish.labels.insert("a".to_owned(), "b".to_owned());
-        let (service, labelled) = service.with_spec(wish.clone(), &first.spec, FORMAT);
+        let (service, labelled) = service.with_spec(wish.clone(), &first.spec);
         assert_eq!(run(&service), Some((0, 1)));
         wish.task_template.force_update += 1;
-        let (service, forced) = service.with_spec(wish.clone(), &labelled.spec, FORMAT);
+        let (service, forced) = service.with_spec(wish.clone(), &labelled.spec);
         assert_eq!(run(&service), Some((1, 3)));
         wish.mode = wish.mode.scaled(5).unwrap();
-        let (service, _) = service.with_spec(wish, &forced.spec, FORMAT);
+        let (service, _) = service.with_spec(wish, &forced.spec);
         assert_eq!(run(&service), Some((2, 4)));
         let to = (&forced.spec, &*forced.spec);
         let (back, _) = service.rolled_back(to, Timestamp(9), String::new());
         assert_eq!((run(&back), back.update), (Some((3, 5)), None));
-    }
-
-    #[test]
-    fn older_formats_infer_version_health_from_the_update_status() {
-        let (service, first) =
-            Service::create(ServiceId::from_bytes([1; 16]), spec("a"), Format(2));
-        assert_eq!(service.trial, ServiceVersionHealth::Passed);
-        let (mut next, second) = service.with_spec(spec("b"), &first.spec, Format(2));
-        assert_eq!((next.trial, next.previous), (ServiceVersionHealth::Passed, Some(1)));
-        let status = UpdateStatus {
-            state: UpdateState::Paused,
-            target: 2,
-            started_at: Timestamp(1),
-            completed_at: None,
-            message: String::new(),
-            cause: Default::default(),
-        };
-        next.update = Some(status);
-        let (third, _) = next.with_spec(spec("c"), &second.spec, Format(2));
-        assert_eq!(third.previous, Some(1));
     }
 }

@@ -92,15 +92,6 @@ pub fn parse_extended(text: &str) -> Result<Nanos, String> {
     DurationSyntax::Extended.parse_nanos(text)
 }
 
-/// Whether a label's value is a duration that releases before data format version 5 cannot parse. Those releases do not
-/// support the unit `d`, a sign before a value with a unit, the Greek letter mu, or a `.` directly after a unit.
-pub(crate) fn is_unreadable_before_format_5(text: &str) -> bool {
-    let has_dot_after_unit = ["s.", "m.", "h."].iter().any(|it| text.contains(it));
-    let has_sign = text.starts_with('+') && text.parse::<u64>().is_err();
-    DurationSyntax::Extended.parse(text).is_ok()
-        && (text.contains(['d', 'μ']) || has_sign || has_dot_after_unit)
-}
-
 /// Multiplies a decimal number by a factor, and rounds down.
 pub fn multiply_decimal(number: &str, factor: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -149,15 +140,5 @@ mod tests {
             assert!(Extended.parse(text).is_err(), "{text}");
         }
         assert!(Extended.parse("999999d").is_ok() && parse_extended("999999d").is_err());
-    }
-
-    #[test]
-    fn only_new_forms_need_format_5() {
-        for text in ["1d", "1d12h", "+5s", "5μs", "1m.5s"] {
-            assert!(is_unreadable_before_format_5(text), "{text}");
-        }
-        for text in ["90", "+90", "1h30m", ".5s", "5µs", "bad"] {
-            assert!(!is_unreadable_before_format_5(text), "{text}");
-        }
     }
 }

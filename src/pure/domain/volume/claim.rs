@@ -7,7 +7,7 @@ use super::data_set::VolumeDataSetId;
 use super::failover::{FailoverPolicy, FailoverRecord};
 use super::usage::VolumeUsage;
 use crate::task::Slot;
-use crate::{ClaimId, Format, Meta, Node, NodeId, Timestamp};
+use crate::{ClaimId, Meta, Node, NodeId, Timestamp};
 
 /// The time in seconds that is allowed for updating a volume's standby copy (a replica on another node) before the copy
 /// counts as stale.
@@ -338,25 +338,5 @@ impl VolumeClaim {
             all.push(SupersededCopy { node: self.node, data_set: self.data_set, until });
         }
         all
-    }
-
-    /// Clears the fields of the volume claim that the given data format version does not support.
-    #[must_use]
-    pub fn in_format(self, format: Format) -> Self {
-        if format.has(Format::DATA_SETS) {
-            return self;
-        }
-        let unnamed = |it| StandbyCopy { host: String::new(), engine: String::new(), ..it };
-        Self {
-            standby: self.standby.map(unnamed),
-            role: None,
-            data_set: None,
-            presence: VolumeExistenceCertainty::Used,
-            superseded: Vec::new(),
-            maintenance: None,
-            failover: None,
-            last_failover: None,
-            ..self
-        }
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn is_being_deployed(record: &DeployRecord, service: &Service) -> boo
 
 /// Whether the last change of a service has not led to a version that works.
 pub(super) fn is_unfinished(state: &State, service: &Service) -> bool {
-    if state.current_spec(service).is_none_or(|it| it.runs_by_clock(state.format())) {
+    if state.current_spec(service).is_none_or(|it| it.has_schedule()) {
         return false;
     }
     let has_open_update = service.update.as_ref().is_some_and(|it| {

@@ -23,9 +23,9 @@ pub fn deploy_verdict(
         return Verdict { state: VerdictState::Superseded, message, ..Verdict::default() };
     }
     let changes = &record.changes;
-    let awaited = state.stack_services(stack).filter(|(_, spec)| {
-        !spec.labels.contains_key(LABEL_HOOK) && !spec.runs_by_clock(state.format())
-    });
+    let awaited = state
+        .stack_services(stack)
+        .filter(|(_, spec)| !spec.labels.contains_key(LABEL_HOOK) && !spec.has_schedule());
     let verdicts = awaited.filter_map(|(service, _)| {
         let verdict = service_verdict(state, service, record.started_at, now);
         let is_changed = changes.omitted > 0

@@ -75,10 +75,10 @@ impl<'a> Rollout<'a> {
 
     /// Whether the service is external, or a cron job of which no user has requested a run.
     pub(super) fn has_nothing_to_run(&self) -> bool {
-        let Self { state, service, spec, .. } = *self;
+        let Self { service, spec, .. } = *self;
         let is_manual = |run: &CronJobRun| run.due == Timestamp::default();
         service.is_external()
-            || service.is_cron_job(spec, state.format())
+            || service.is_cron_job(spec)
                 && !service.job.is_some_and(|run| run.is_requested())
                 && !service.cron_history.active_runs().any(is_manual)
     }
@@ -125,7 +125,7 @@ impl<'a> Rollout<'a> {
         let others = services
             .into_iter()
             .flatten()
-            .filter(move |(service, spec)| service.id != id && !spec.runs_by_clock(state.format()));
+            .filter(move |(service, spec)| service.id != id && !spec.has_schedule());
         others.filter_map(|(service, _)| Self::of(state, service, self.since, self.now))
     }
 

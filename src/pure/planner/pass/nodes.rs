@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use swarm_domain::node::degradation::DegradationKind;
 use swarm_domain::node::{Availability, Reachability};
-use swarm_domain::{Format, Node, NodeId, Table, Timestamp};
+use swarm_domain::{Node, NodeId, Table, Timestamp};
 use swarm_state::View;
 
 /// The properties of a node that planning passes read for all nodes.
@@ -26,8 +26,6 @@ pub(crate) struct NodeSummary {
     pub(crate) is_tainted: bool,
     /// The number of silent nodes' gateways that respond to this node's probes; `None` if it reports no probes.
     pub(crate) responding_probes: Option<u16>,
-    /// The newest format that the node's agent supports; `None` for releases that do not report it.
-    pub(crate) agent_format: Option<Format>,
     /// The node's CPUs in billionths, and its memory in bytes; `None` until the node has reported them.
     pub(crate) capacity: Option<(i64, i64)>,
 }
@@ -51,7 +49,6 @@ impl NodeSummary {
             is_tainted: node.spec.taints().next().is_some(),
             responding_probes: (!probes.is_empty())
                 .then(|| probes.iter().map(|it| u16::from(it.responds)).sum()),
-            agent_format: node.description.as_ref().and_then(|it| it.agent_format).map(Format),
             capacity: resources.map(|it| (it.nano_cpus, it.memory_bytes)),
         }
     }

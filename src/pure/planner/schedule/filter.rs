@@ -26,7 +26,6 @@ pub(super) fn filter_input<'a>(
         taken: &found.taken,
         own: own.into(),
         is_disconnected: found.is_away,
-        is_old: found.is_old,
         is_ready_and_untainted: found.is_plain,
         services: &found.services,
         anti_affine,

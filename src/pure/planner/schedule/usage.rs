@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use swarm_domain::node::device::AssignedDevice;
 use swarm_domain::node::usage::Usage;
-use swarm_domain::{Format, NetworkId, Node, NodeId, ServiceId, Task, TaskId, Timestamp};
+use swarm_domain::{NetworkId, Node, NodeId, ServiceId, Task, TaskId, Timestamp};
 use swarm_state::scheduling::affinity::ServiceAffinity;
 use swarm_state::scheduling::fit::{NodeAllocation, ResourceRequests};
 
@@ -57,8 +57,6 @@ pub(crate) struct NodeReservations {
     reserved_for_waiting: (u32, SparseResources),
     /// The node's CPUs and memory; unlimited if they are not known.
     capacity: (i64, i64),
-    /// Whether the node's release supports only the default network.
-    pub(super) is_old: bool,
     /// Whether the node accepts tasks, is connected and has no taints.
     pub(super) is_plain: bool,
     /// Whether the node is leaving the cluster or its agent's session is closed. The agent may reconnect with its tasks
@@ -263,14 +261,12 @@ fn stored(pass: &PlanningPass<'_>) -> Vec<NodeReservations> {
         let sums = sums.get(id).unwrap_or(&none);
         let lease = leases.get(id);
         let is_away = lease.is_some_and(|it| it.left || it.closed_at.is_some());
-        let format = lease.map(|it| it.format).or(node.agent_format);
         let used = hosts.get(id).map(|used| utilization_percent(node, used));
         NodeReservations {
             taken: sums.taken.clone(),
             leaving: sums.leaving.clone(),
             capacity: node.capacity.unwrap_or((i64::MAX, i64::MAX)),
             is_plain: !is_away && node.takes_tasks && !node.is_tainted,
-            is_old: !format.is_some_and(|it| it.has(Format::NETWORKS)),
             is_away,
             unmeasured_tasks: used.map_or(0, |_| sums.unmeasured_tasks(pass.now)),
             used,

@@ -9,7 +9,7 @@ use swarm_domain::service::policy::FailureAction;
 use swarm_domain::service::responses::ResponseSummary;
 use swarm_domain::service::update_cause::{RollbackOrigin, UpdateCause, UpdateFailure};
 use swarm_domain::service::versions::{ServiceVersionHealth, is_one_version};
-use swarm_domain::{Format, Service, ServiceSpec, SpecVersion, Task};
+use swarm_domain::{Service, ServiceSpec, SpecVersion, Task};
 
 use super::set_status;
 use crate::pass::PlanningPass;
@@ -133,8 +133,7 @@ fn previous(pass: &PlanningPass<'_>, plan: &ServicePlan) -> Result<Arc<ServiceSp
 fn is_restart(pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool {
     let (id, current) = (plan.service.id, plan.service.current);
     let before = pass.view.specs.range((id, 0)..=(id, current.saturating_sub(1))).last();
-    pass.format().has(Format::LASTING_UPDATES)
-        && plan.service.trial == ServiceVersionHealth::Passed
+    plan.service.trial == ServiceVersionHealth::Passed
         && before.is_some_and(|(_, before)| is_one_version(&before.spec, &plan.spec))
 }
 

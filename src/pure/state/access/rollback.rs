@@ -7,7 +7,7 @@ use swarm_domain::access::{Account, ChangeAuthorRole};
 use swarm_domain::admission::{VolumeHostPathLimit, volume_limits};
 use swarm_domain::service::VersionNumber;
 use swarm_domain::service::versions::is_one_version;
-use swarm_domain::{Format, Service, SpecPolicy, SpecVersion};
+use swarm_domain::{Service, SpecPolicy, SpecVersion};
 
 use super::Authorizer;
 use crate::{Change, Object, State};
@@ -23,13 +23,7 @@ impl State {
         for change in changes {
             let Change::Put { object: Object::Service(service), .. } = change else { continue };
             let Some(new) = versions.iter().find(|it| it.service == service.id) else { continue };
-            let denied = self.denied_rollback(author, service, new);
-            if self.format().has(Format::DENIED_ROLLBACKS) {
-                Arc::make_mut(service).denied_rollback = denied;
-            } else if denied.is_some() {
-                // A leader of an earlier release restores any previous version.
-                Arc::make_mut(service).previous = None;
-            }
+            Arc::make_mut(service).denied_rollback = self.denied_rollback(author, service, new);
         }
     }
 

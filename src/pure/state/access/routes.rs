@@ -1,7 +1,7 @@
 //! Authorization of routing labels: a deployer cannot take the host name of another stack, or leave the stack's domains.
 
+use swarm_domain::SpecVersion;
 use swarm_domain::route::{RouteChangeByDeployer, RouteLabelAuthorRole, TraefikLabelOwner};
-use swarm_domain::{Format, SpecVersion};
 
 use super::{AuthorizationResult, Authorizer};
 
@@ -10,9 +10,7 @@ impl Authorizer<'_> {
     pub(super) fn routes(&self, next: &SpecVersion) -> AuthorizationResult {
         let (state, spec) = (self.state, &next.spec);
         let current = state.current_version(next.service);
-        if !state.format().has(Format::ROUTE_CLAIMS)
-            || current.is_some_and(|it| state.has_same_routing(&it.spec, spec))
-        {
+        if current.is_some_and(|it| state.has_same_routing(&it.spec, spec)) {
             return Ok(());
         }
         let route_claims = state.route_claims(next, RouteLabelAuthorRole::of(self.account, spec));

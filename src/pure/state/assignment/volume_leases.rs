@@ -6,7 +6,7 @@ use std::sync::Arc;
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty};
 use swarm_domain::volume::lease::VolumeLease;
-use swarm_domain::{Format, Node, NodeId, VolumeClaim};
+use swarm_domain::{Node, NodeId, VolumeClaim};
 
 use crate::{State, Table, View};
 
@@ -56,7 +56,6 @@ fn may_differ(view: &View, before: &View) -> bool {
     let inputs = |node: &Arc<Node>| {
         (
             node.status.reachability,
-            node.agent_supports(Format::VOLUME_LEASES),
             node.writers_stopped_at(),
             node.has_lease_watchdog(),
             node.volume_leases().map(|it| it.held.clone()),
@@ -71,9 +70,8 @@ fn may_differ(view: &View, before: &View) -> bool {
 
 /// Returns the lease of a claim's volume; `None` if its writers depend on the leader, or may run twice.
 fn lease_of(state: &State, claim: &VolumeClaim) -> Option<VolumeLease> {
-    let cluster = state.cluster.as_ref().filter(|it| it.format.has(Format::VOLUME_LEASES))?;
-    let supports = |id| state.node(id).filter(|it| it.agent_supports(Format::VOLUME_LEASES));
-    let source = supports(claim.node)?;
+    let cluster = state.cluster.as_ref()?;
+    let source = state.node(claim.node)?;
     let service = state.service_named(&claim.service)?;
     let mut versions = state.specs.range((service.id, 0)..=(service.id, u64::MAX));
     // A reserved claim is given up if its node is lost, so that a successor may start anywhere.
@@ -85,14 +83,14 @@ fn lease_of(state: &State, claim: &VolumeClaim) -> Option<VolumeLease> {
         return None;
     }
     let standby = claim.standby.as_ref().filter(|it| it.is_for_failover && !it.is_withdrawn);
-    if standby.is_some_and(|it| state.node(it.node).is_some() && supports(it.node).is_none()) {
+    if standby.is_some_and(|it| state.node(it.node).is_some() && state.node(it.node).is_none()) {
         return None;
     }
     Some(VolumeLease {
         claim: claim.id,
         volume: claim.volume.clone(),
         source: claim.node,
-        standby: standby.and_then(|it| supports(it.node)).map(|it| it.id),
+        standby: standby.and_then(|it| state.node(it.node)).map(|it| it.id),
         network: cluster.default_network,
         is_source_down: source.status.reachability == Reachability::Unreachable,
         has_last_writes: standby.is_some_and(|it| it.has_last_writes_of(source)),

@@ -5,11 +5,11 @@
 //! the node's access (fencing). CSI has no capability that says so, and some plugins announce a detach that does nothing:
 //! only an admin can declare it.
 
+use swarm_domain::Node;
 use swarm_domain::cluster_volume::spec::{VolumeAvailability, VolumeUsage};
 use swarm_domain::cluster_volume::{AttachmentState, ClusterVolume, VolumeAttachment};
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::lease::FencingMode;
-use swarm_domain::{Format, Node};
 
 use crate::{Change, State};
 
@@ -81,7 +81,7 @@ impl State {
             if options.availability == VolumeAvailability::Active {
                 volume.spec.options.availability = VolumeAvailability::Pause;
             }
-            volume.status.paused_for_host = self.format().has(Format::CSI_FENCING).then_some(host);
+            volume.status.paused_for_host = Some(host);
             Some(Change::update_cluster_volume(volume))
         };
         self.cluster_volumes.values().filter_map(|it| paused(it)).collect()

@@ -113,15 +113,12 @@ fn replicas_get_different_zones_and_the_volumes_of_one_task_the_same() {
 }
 
 #[test]
-fn no_topology_is_chosen_against_the_user_or_for_older_releases() {
-    let mut state = cluster(Format::NEWEST, &[&[unified("a")]]);
+fn no_topology_is_chosen_against_the_user() {
+    let state = cluster(Format::NEWEST, &[&[unified("a")]]);
     let mut spec = new_volume(&state, "db").spec;
     assert!(state.default_topology(&spec).is_some());
-    assert_eq!(cluster(Format(5), &[&[unified("a")]]).default_topology(&spec), None);
     spec.options.accessibility_requirements.preferred.push(zone("b"));
     assert_eq!(state.default_topology(&spec), None);
-    edit_node(&mut state, 1, |it| it.description.as_mut().unwrap().agent_format = Some(5));
-    assert_eq!(new_volume(&state, "db").status.default_topology, None);
 }
 
 #[test]
@@ -164,7 +161,7 @@ fn a_removed_volume_or_snapshot_is_given_up_when_the_plugin_fails_again() {
     let timeout = CsiError::indeterminate("timeout");
     let internal = CsiError { is_plugin_failure: true, ..CsiError::indeterminate("Internal") };
     for operation in [Operation::Create, Operation::CreateSnapshot("s".to_owned())] {
-        let mut state = cluster(Format(5), &[&[unified("a")]]);
+        let mut state = cluster(Format::OLDEST, &[&[unified("a")]]);
         let mut volume = volume_in(&state, "a");
         if operation == Operation::Create {
             volume.status = ClusterVolumeStatus { removing: true, ..Default::default() };
@@ -186,20 +183,16 @@ fn a_removed_volume_or_snapshot_is_given_up_when_the_plugin_fails_again() {
 
 #[test]
 fn a_recovery_pauses_the_volumes_of_the_nodes_that_it_removes() {
-    for (format, expected) in [
-        (Format::NEWEST, "cluster volume db waits for n2, which a recovery has removed"),
-        (Format(5), "cluster volume db has the availability pause"),
-    ] {
-        let mut state = cluster(format, &[&[unified("a")], &[unified("a")]]);
-        let mut volume = volume_in(&state, "a");
-        let attachment = json!({"Generation": 1, "State": "published", "CsiNodeId": "n", "PublishContext": {}, "Users": {}});
-        volume.status.attachments.insert(node_id(2), serde_json::from_value(attachment).unwrap());
-        store(&mut state, volume);
-        assert_eq!(state.pause_cluster_volumes_of(|it| it.id == node_id(1)), Vec::<Change>::new());
-        let changes = state.pause_cluster_volumes_of(|it| it.id == node_id(2));
-        commit(&mut state, changes).0.unwrap();
-        let options = &state.cluster_volume_named("db").unwrap().spec.options;
-        assert_eq!(options.availability, VolumeAvailability::Pause);
-        assert!(obstacle(&state, 1).unwrap().starts_with(expected));
-    }
+    let expected = "cluster volume db waits for n2, which a recovery has removed";
+    let mut state = cluster(Format::NEWEST, &[&[unified("a")], &[unified("a")]]);
+    let mut volume = volume_in(&state, "a");
+    let attachment = json!({"Generation": 1, "State": "published", "CsiNodeId": "n", "PublishContext": {}, "Users": {}});
+    volume.status.attachments.insert(node_id(2), serde_json::from_value(attachment).unwrap());
+    store(&mut state, volume);
+    assert_eq!(state.pause_cluster_volumes_of(|it| it.id == node_id(1)), Vec::<Change>::new());
+    let changes = state.pause_cluster_volumes_of(|it| it.id == node_id(2));
+    commit(&mut state, changes).0.unwrap();
+    let options = &state.cluster_volume_named("db").unwrap().spec.options;
+    assert_eq!(options.availability, VolumeAvailability::Pause);
+    assert!(obstacle(&state, 1).unwrap().starts_with(expected));
 }

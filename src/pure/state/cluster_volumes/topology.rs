@@ -6,7 +6,7 @@ use swarm_domain::cluster_volume::csi::{CsiError, CsiPluginInfo};
 use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, Topology, TopologyRequirement};
 use swarm_domain::node::Reachability;
 use swarm_domain::node::degradation::DegradationKind;
-use swarm_domain::{Format, Node, NodeId};
+use swarm_domain::{Node, NodeId};
 
 use crate::State;
 
@@ -20,13 +20,7 @@ impl State {
     /// are those of the same stack and replica, and otherwise where the fewest volumes are.
     #[must_use]
     pub fn default_topology(&self, spec: &ClusterVolumeSpec) -> Option<TopologyRequirement> {
-        // An older agent would repeat the call without the topology.
-        let mut controllers =
-            self.nodes.values().filter(|it| it.csi_controller(&spec.driver).is_some());
-        if spec.options.accessibility_requirements != TopologyRequirement::default()
-            || !self.format().has(Format::CSI_DEFAULT_TOPOLOGY)
-            || !controllers.all(|it| it.agent_supports(Format::CSI_DEFAULT_TOPOLOGY))
-        {
+        if spec.options.accessibility_requirements != TopologyRequirement::default() {
             return None;
         }
         let others = self.cluster_volumes.values().filter(|it| it.spec.driver == spec.driver);

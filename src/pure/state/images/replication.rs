@@ -7,7 +7,7 @@ use std::time::Duration;
 use swarm_domain::cluster_image::{BlobDescriptor, ClusterImage};
 use swarm_domain::labels::IMAGE_STORE;
 use swarm_domain::node::{Reachability, Role};
-use swarm_domain::{Format, Node, NodeId, Timestamp};
+use swarm_domain::{Node, NodeId, Timestamp};
 
 use crate::State;
 
@@ -36,7 +36,7 @@ impl ImageHolderRank {
             _ if node.spec.role == Role::Manager => Self::Manager,
             _ => Self::Worker,
         };
-        node.agent_supports(Format::CLUSTER_IMAGES).then_some(rank)
+        node.description.is_some().then_some(rank)
     }
 }
 
@@ -188,7 +188,7 @@ impl<'a> ImageHolderPolicy<'a> {
 /// Returns the reachable nodes that have a blob store.
 pub fn blob_store_nodes(state: &State) -> impl Iterator<Item = NodeId> {
     let nodes = state.nodes.values();
-    nodes.filter(|it| is_reachable(it) && it.agent_supports(Format::CLUSTER_IMAGES)).map(|it| it.id)
+    nodes.filter(|it| is_reachable(it) && it.description.is_some()).map(|it| it.id)
 }
 
 fn is_reachable(node: &Node) -> bool {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use swarm_domain::SpecVersion;
 use swarm_domain::cluster_image::{ClusterImageReference, RestrictedImages};
-use swarm_domain::{Format, SpecVersion};
 
 use crate::{Change, Object, State};
 
@@ -19,9 +19,6 @@ pub enum ImageAccess {
 impl State {
     /// Records the restricted images of the new spec versions in `changes`.
     pub fn record_restricted_images(&self, author: ImageAccess, changes: &mut [Change]) {
-        if !self.format().has(Format::RESTRICTED_IMAGES) {
-            return;
-        }
         for change in changes {
             if let Change::Put { object: Object::SpecVersion(version), .. } = change
                 && self.spec(version.service, version.number).is_none()

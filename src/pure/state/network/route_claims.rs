@@ -11,7 +11,7 @@ use swarm_domain::route::{
     RouteHostOwnership, RouteLabelAuthorRole, RouteOwnershipMetadata, TraefikLabelOwner,
     has_routing_labels, host_ranks, pause,
 };
-use swarm_domain::{Format, Labels, ServiceId, ServiceSpec, SpecVersion};
+use swarm_domain::{Labels, ServiceId, ServiceSpec, SpecVersion};
 
 use crate::{Change, Object, State};
 
@@ -21,8 +21,7 @@ impl State {
     pub fn route_table_labels(&self, version: &SpecVersion, traefik: TraefikLabelOwner) -> Labels {
         let spec = &version.spec;
         let mut labels = traefik.routing_labels(&spec.labels);
-        // Managers of the previous release add no origin, and all nodes must get the same labels.
-        if !labels.is_empty() && self.format().has(Format::ROUTE_CLAIMS) {
+        if !labels.is_empty() {
             let stack = stack_of(&spec.labels);
             let limits = self.cluster.as_ref().and_then(|it| it.spec.limits_of_stack(stack));
             let origin = RouteOwnershipMetadata {
@@ -69,7 +68,7 @@ impl State {
         next: &SpecVersion,
         requester: RouteLabelAuthorRole,
     ) -> RouteHostOwnership {
-        if !self.format().has(Format::ROUTE_CLAIMS) || !affects_routes(&next.spec) {
+        if !affects_routes(&next.spec) {
             return RouteHostOwnership::default();
         }
         let current = self.current_version(next.service).filter(|it| affects_routes(&it.spec));

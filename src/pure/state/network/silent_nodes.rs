@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use swarm_domain::node::{Availability, Reachability};
 use swarm_domain::task::Slot;
-use swarm_domain::{Format, NetworkId, Node, NodeId, ServiceId, Task, Timestamp};
+use swarm_domain::{NetworkId, Node, NodeId, ServiceId, Task, Timestamp};
 
 use crate::State;
 
@@ -107,8 +107,7 @@ impl ReachedSilentNodes {
                 silent_since: node.status.since,
                 services: BTreeSet::new(),
                 unreached_from: BTreeSet::new(),
-                replies_to_new_tasks: node.agent_supports(Format::SILENT_NODE_PROBES)
-                    && network.dual().is_none(),
+                replies_to_new_tasks: network.dual().is_none(),
             });
             host.services.insert(task.service);
         }

@@ -13,7 +13,7 @@ pub use self::reasons::{NodeRejectionCategory, NodeRejectionReason};
 use swarm_domain::node::{Availability, Reachability};
 use swarm_domain::service::placement::labels::PlacementLabels;
 use swarm_domain::service::placement::{Constraint, spread};
-use swarm_domain::{Format, NetworkId, Node, ServiceId, ServiceSpec};
+use swarm_domain::{NetworkId, Node, ServiceId, ServiceSpec};
 
 use super::fit::{NodeAllocation, ResourceRequests};
 use super::topology::SpreadLimitSource;
@@ -37,16 +37,8 @@ pub struct NodeRequirements {
     spread_levels: Vec<String>,
     /// The existing services that affinity constraints name, each with its canaries.
     affinity_targets: BTreeMap<String, Vec<ServiceId>>,
-    /// Whether the tasks need an agent that supports data format version 3.
-    needs_format_3: bool,
     /// Whether one of the networks is encrypted.
     is_encrypted: bool,
-    /// Whether the tasks need an agent that supports data format version 4. An older agent would silently ignore unknown
-    /// settings.
-    needs_format_4: bool,
-    /// The minimum data format version that a node's agent must report to run the tasks, if they need version 5 or later;
-    /// `None` if older agents can run them.
-    agent_format: Option<Format>,
     /// For each cluster image among the containers' images, the platforms that it has.
     image_platforms: ClusterImagePlatforms,
     /// The service's parsed placement constraints. If one is invalid, this holds its text as the error, and no node is
@@ -65,8 +57,6 @@ pub struct CandidateNode<'a> {
     pub own: u64,
     /// Whether the node is leaving the cluster or its agent is disconnected.
     pub is_disconnected: bool,
-    /// Whether the node's agent supports only the default network.
-    pub is_old: bool,
     /// The services that have tasks on the node. Only services that affinity constraints refer to are listed.
     pub services: &'a [ServiceId],
     /// The services that have a required anti-affinity to the service whose task is being placed.
@@ -114,7 +104,7 @@ const FILTERS: [(NodeRejectionCategory, Filter, FilterDependencyMask); 16] = [
     (NodeRejectionCategory::Spread, meets_spread_constraints, FilterDependencyMask::LOAD),
     (NodeRejectionCategory::Network, has_room_on_networks, FilterDependencyMask::LOAD),
     (NodeRejectionCategory::Engine, has_room_in_engine, FilterDependencyMask::LOAD),
-    (NodeRejectionCategory::Release, has_recent_agent, FilterDependencyMask::NODE),
+    (NodeRejectionCategory::Encryption, can_encrypt, FilterDependencyMask::NODE),
 ];
 
 fn is_ready(
@@ -291,18 +281,13 @@ fn has_room_in_engine(
     }
 }
 
-fn has_recent_agent(
+fn can_encrypt(
     requirements: &NodeRequirements,
     candidate: &CandidateNode<'_>,
     report: ReasonSink<'_>,
 ) {
-    // Every agent that supports data format version 4 reports a tunnel endpoint.
-    let needs_tunnel = requirements.is_encrypted || requirements.needs_format_4;
-    if candidate.is_old && requirements.needs_format_3
-        || needs_tunnel && !candidate.node.has_tunnel()
-        || requirements.agent_format.is_some_and(|format| !candidate.node.agent_supports(format))
-    {
-        report(NodeRejectionReason::Release);
+    if requirements.is_encrypted && !candidate.node.has_tunnel() {
+        report(NodeRejectionReason::Encryption);
     }
 }
 
@@ -325,22 +310,10 @@ impl NodeRequirements {
         };
         let affinity_targets = affinity_targets.filter_map(known).collect();
         let networks = state.networks_of(spec);
-        let default = state.cluster.as_ref().map(|cluster| cluster.default_network);
-        let needs_format_3 = spec.mode.is_job()
-            || spec.is_attachment()
-            || networks.iter().any(|network| Some(*network) != default);
-        let mut secrets = spec.task_template.containers().flat_map(|it| &it.secrets);
-        let is_dual =
-            |network| state.networks.get(network).is_some_and(|network| network.ipv6.is_some());
-        let needs_format_4 = !spec.task_template.companions.is_empty()
-            || networks.iter().any(is_dual)
-            || secrets.any(|secret| secret.env.is_some())
-            || spec.minimum_agent_for_labels().has(Format::TASK_LABELS);
         let is_encrypted = |network| {
             let network = state.networks.get(network);
             state.encrypts_all() || network.is_some_and(|network| network.is_encrypted())
         };
-        let uses_cluster_images = !spec.task_template.cluster_images().is_empty();
         Self {
             spec: Arc::clone(spec),
             needs: ResourceRequests::of(spec),
@@ -350,25 +323,6 @@ impl NodeRequirements {
             spread_levels: spread::levels(spec, &labels.spread),
             labels,
             affinity_targets,
-            needs_format_3,
-            needs_format_4,
-            agent_format: spec
-                .task_template
-                .needs_subpath_support()
-                .then_some(Format::SUBPATHS)
-                .max(uses_cluster_images.then_some(Format::CLUSTER_IMAGES))
-                .max(spec.task_template.mounted_images().next().map(|_| Format::IMAGE_MOUNTS))
-                .max(
-                    spec.task_template.device_requests().next().map(|_| Format::DEVICE_ASSIGNMENTS),
-                )
-                .max(
-                    spec.task_template
-                        .cluster_volume_mounts()
-                        .next()
-                        .map(|_| Format::CLUSTER_VOLUMES),
-                )
-                .max(spec.mounts_role_socket().then_some(Format::ROLE_MOUNTS))
-                .max(spec.is_one_off().then_some(Format::ONE_OFF_TASKS)),
             image_platforms: state.cluster_image_platforms(&spec.task_template),
             constraints,
         }

@@ -89,7 +89,9 @@ impl RejectedNode<'_> {
             Reason::Platform(_) => {
                 Other("build the image for these nodes' platform, too".to_owned())
             }
-            Reason::Release => Other(format!("upgrade swarm on {host}")),
+            Reason::Encryption => {
+                Other(format!("see why {host} has no key in the log of its daemon"))
+            }
             Reason::NetworkTaskLimit | Reason::TaskLimit => Other("add a node".to_owned()),
             Reason::Degraded(_) | Reason::AntiAffinityOfOther(_) => return None,
         })

@@ -214,7 +214,7 @@ impl<'a> FailoverGroup<'a> {
     /// Decides what the leader does next.
     #[must_use]
     pub fn next_step(&self, attempts: &StandbyAttempts, now: Timestamp) -> FailoverStep {
-        if self.is_in_transition() || !self.state.format().has(Format::VOLUME_FAILOVER) {
+        if self.is_in_transition() {
             return FailoverStep::Wait;
         }
         if self.uncertainty().is_some() {

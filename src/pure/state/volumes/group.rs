@@ -210,7 +210,6 @@ pub fn refusal_to_run(state: &State, node: &Node, members: &[VolumeGroupMember])
             taken: &taken,
             own: *count,
             is_disconnected: false,
-            is_old: false,
             is_ready_and_untainted: false,
             services: &services,
             anti_affine: affinity.anti_affine_to(service.id),

@@ -15,7 +15,7 @@ use swarm_domain::volume::claim::VolumeClaimRole;
 use swarm_domain::volume::copy::InactiveVolumeCopyKind;
 use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
-use swarm_domain::{Format, Node, NodeId, Timestamp, VolumeClaim};
+use swarm_domain::{Node, NodeId, Timestamp, VolumeClaim};
 
 use super::copies::{CurrentVolumeCopy, VolumeOwnershipLookup};
 use super::placement::{SlotPlacementRequest, VolumePlacementError};
@@ -81,17 +81,17 @@ impl State {
         self.cluster.as_ref()?.spec.last_restore.as_ref()
     }
 
-    /// Returns the record of a restore of this state that removes some managers; `None` if the format has no such record.
+    /// Returns the record of a restore of this state that removes some managers.
     #[must_use]
     pub fn restore_record<'a>(
         &self,
         now: Timestamp,
         removed: impl Iterator<Item = &'a Arc<Node>>,
-    ) -> Option<ClusterRestore> {
+    ) -> ClusterRestore {
         let mut awaited_managers = self.awaited_managers();
         awaited_managers.extend(removed.filter_map(|it| hostname(it)).cloned());
         let at = now.max(Timestamp(self.clock.0.saturating_add(1)));
-        self.format().has(Format::VOLUME_LINEAGE).then_some(ClusterRestore { at, awaited_managers })
+        ClusterRestore { at, awaited_managers }
     }
 
     /// The host names of the managers that the last restore removed, and that have not reported as new nodes.
@@ -132,9 +132,6 @@ impl VolumeOwnershipLookup<'_> {
     /// The lineage of a current copy, which its node records and its transfers pass on.
     #[must_use]
     pub fn lineage(self, copy: &CurrentVolumeCopy) -> VolumeLineage {
-        if !self.state.format().has(Format::VOLUME_LINEAGE) {
-            return VolumeLineage::default();
-        }
         let claimed = self.claimed_lineage(copy.claims());
         // The data may have left the node and come back after the backup.
         let own = self.state.last_restore().and_then(|_| self.reported(copy.node(), copy.volume()));

@@ -14,7 +14,7 @@ use swarm_domain::volume::claim::VolumeClaimRole;
 use swarm_domain::volume::image_volume::ImageVolumes;
 use swarm_domain::volume::unmounted::{DataLocation, StorageKind, UnmountedData};
 use swarm_domain::volume::volume_name;
-use swarm_domain::{Format, Service, ServiceId, ServiceSpec, Task, TaskState, VolumeClaim};
+use swarm_domain::{Service, ServiceId, ServiceSpec, Task, TaskState, VolumeClaim};
 
 use crate::{Change, Object, State};
 
@@ -55,9 +55,6 @@ impl State {
     /// Returns the entries to store with a service's next spec version.
     #[must_use]
     pub fn unmounted_after(&self, service: ServiceId, next: &ServiceSpec) -> Vec<UnmountedData> {
-        if !self.format().has(Format::UNMOUNTED_DATA) {
-            return Vec::new();
-        }
         self.mount_change(service, next).unmounted.into_iter().take(MAX_ENTRIES).collect()
     }
 

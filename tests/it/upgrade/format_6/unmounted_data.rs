@@ -1,14 +1,14 @@
 //! The data that a spec version no longer mounts.
 
 use swarm_domain::volume::unmounted::{DataLocation, UnmountedData};
-use swarm_domain::{Format, Service, ServiceId, ServiceSpec};
+use swarm_domain::{Service, ServiceId, ServiceSpec};
 use swarm_raft::object::{decode_object, encode_object};
 use swarm_state::Object;
 
 #[test]
 fn a_spec_version_stores_its_unmounted_data() {
     let id = ServiceId::from_bytes([2; 16]);
-    let (_, mut version) = Service::create(id, ServiceSpec::default(), Format::NEWEST);
+    let (_, mut version) = Service::create(id, ServiceSpec::default());
     let without = encode_object(&Object::SpecVersion(version.clone().into()));
     let (subpath, share) = ("s".to_owned(), "n:/s".to_owned());
     let location = DataLocation { subpath, share, ..DataLocation::volume("a") };

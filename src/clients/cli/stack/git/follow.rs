@@ -9,11 +9,11 @@ use clap::Args;
 use swarm_api_types::git_sources::{ApiGitSource, GitAllowRequest, GitCheckResponse};
 use swarm_client::os::{self, MonotonicInstant};
 use swarm_client::{ApiError, auth, is_not_found};
+use swarm_domain::Nanos;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::container::registry::{display_name, registry_named};
 use swarm_domain::git_source::{DEFAULT_POLL_INTERVAL, GitBranch, GitSourceSpec};
 use swarm_domain::text::duration;
-use swarm_domain::{Format, Nanos};
 use swarm_values::{UsageError, env};
 
 use crate::command_context::CommandContext;
@@ -97,18 +97,7 @@ impl StackFollowArgs {
             bail!("only an admin may use --allow: leave it out to see what the commit needs");
         }
         spec.registry_auth = self.registry_logins().await?;
-        // An older daemon would ignore the credentials.
-        if !spec.registry_auth.is_empty()
-            && ctx
-                .client
-                .cluster_format()
-                .await?
-                .is_some_and(|it| !it.has(Format::STACK_PERMISSIONS))
-        {
-            bail!(
-                "--registry-auth needs a newer release on every manager: upgrade the managers, then wait ten minutes"
-            );
-        }
+        ctx.client.check_cluster_version().await?;
         let is_new = !ctx.client.has_git_source(stack).await?;
         let requested = ctx.client.follow_git_source(stack, &spec).await?;
         if !self.detach {

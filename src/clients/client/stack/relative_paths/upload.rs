@@ -1,6 +1,5 @@
 //! Makes cluster images of local files, and pushes them.
 
-use swarm_domain::Format;
 use swarm_domain::cluster_image::ImageRepository;
 
 use super::archive;
@@ -19,11 +18,7 @@ pub(super) async fn pack(
     repository: ImageRepository,
     listing: UploadListing,
 ) -> anyhow::Result<DirectoryImage> {
-    anyhow::ensure!(
-        client.cluster_format().await?.is_none_or(|format| format.has(Format::IMAGE_MOUNTS)),
-        "this cluster's release cannot store directories or large files: upgrade all nodes and wait \
-         ten minutes, or use `--relative-paths host` to mount the paths from the nodes"
-    );
+    client.check_cluster_version().await?;
     DirectoryImage::new(client, repository, move |out| archive::write(&listing, out)).await
 }
 

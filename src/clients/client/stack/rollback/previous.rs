@@ -108,7 +108,7 @@ fn has_nothing_before(service: &reply::ApiService, deploy: u64) -> bool {
 
 /// Whether a service is a hook, or a job or completed migration that its previous spec would run again.
 fn would_run_again(service: &reply::ApiService, completed: &BTreeSet<String>) -> bool {
-    let runs_once = |spec: &ServiceSpec| spec.mode.is_job() && !spec.runs_by_clock(Format::NEWEST);
+    let runs_once = |spec: &ServiceSpec| spec.mode.is_job() && !spec.has_schedule();
     let spec = &service.spec;
     hooks::is_hook(spec)
         || service.previous_spec.as_ref().is_some_and(|previous| {

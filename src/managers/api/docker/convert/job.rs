@@ -16,13 +16,13 @@ pub(super) fn put_job_status(
     zones: &TimeZoneDatabase,
 ) {
     let Some((run, spec)) = service.job.zip(state.current_spec(service)) else { return };
-    let iteration = service.job_iteration(spec, state.format());
+    let iteration = service.job_iteration(spec);
     let mut status = json!({ "JobIteration": {"Index": iteration} });
     if run.started_at > Timestamp(0) {
         status["LastExecution"] = run.started_at.to_string().into();
     }
     put(members, "JobStatus", status);
-    if service.is_cron_job(spec, state.format()) {
+    if service.is_cron_job(spec) {
         put(members, "Schedule", schedule_status(service, spec, zones));
     }
 }
@@ -44,7 +44,7 @@ fn schedule_status(service: &Service, spec: &ServiceSpec, zones: &TimeZoneDataba
 /// or `paused`, the CLI waits for all tasks of a job to complete, which may be hours away. The status is omitted during a
 /// job run that the latest service update has triggered, so that `docker service update --force` does wait for that run.
 pub(crate) fn show_cron_job_update(shown: &mut Value, state: &State, service: &Service) {
-    let spec = state.current_spec(service).filter(|it| service.is_cron_job(it, state.format()));
+    let spec = state.current_spec(service).filter(|it| service.is_cron_job(it));
     let Some(job) = spec.and(service.job) else { return };
     let status =
         |state: UpdateState, message: &str| json!({"State": state.as_str(), "Message": message});

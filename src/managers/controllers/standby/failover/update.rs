@@ -130,5 +130,5 @@ fn replacement_changes(
         standby: Some(StandbyCopy { copied, serial, ..standby_on(claim, node, policy) }),
         ..VolumeClaim::clone(claim)
     };
-    Ok(put_claims(state, group.claims().map(replaced)))
+    Ok(put_claims(group.claims().map(replaced)))
 }

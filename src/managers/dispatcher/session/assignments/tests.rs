@@ -73,7 +73,7 @@ impl Agent {
 }
 
 fn hello(known: &KnownShards) -> Hello {
-    Hello { shared: true, slices: true, shards: known.digests(), ..Hello::default() }
+    Hello { format: swarm_domain::Format::NEWEST.0, shards: known.digests(), ..Hello::default() }
 }
 
 /// Opens a session with a new manager. Returns the resulting assignments and the sizes of their messages.
@@ -90,22 +90,12 @@ async fn synchronize(
 }
 
 #[tokio::test(start_paused = true)]
-async fn agents_of_all_releases_get_the_same_assignments() {
+async fn a_large_diff_is_sent_in_slices() {
     let env = Env::system();
     let (store, none) = (large_cluster(&env).await, KnownShards::default);
     let (expected, sizes) = synchronize(&env, &store, none(), hello(&none())).await;
     assert_eq!(expected.peers().count(), 250);
     assert!(sizes.len() > 5 && sizes.iter().all(|size| *size <= SLICE_BYTES), "{sizes:?}");
-    for shared in [true, false] {
-        let hello = Hello { shared, ..Hello::default() };
-        let (set, sizes) = synchronize(&env, &store, none(), hello).await;
-        // The digests leave out the gateways' times, which only the earliest agents are sent.
-        assert_eq!(KnownShards::of(&set).digests(), KnownShards::of(&expected).digests());
-        assert_eq!(
-            (set.position, set.items.len(), sizes.len()),
-            (expected.position, expected.items.len(), 1)
-        );
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use swarm_domain::access::STACK;
 use swarm_domain::network::names::hostname_pattern;
 use swarm_domain::node::assignment::AssignmentItem;
-use swarm_domain::{
-    AssignmentSet, Format, NetworkId, Service, ServiceId, ServiceSpec, Task, TaskState,
-};
+use swarm_domain::{AssignmentSet, NetworkId, Service, ServiceId, ServiceSpec, Task, TaskState};
 
 use super::super::Zone;
 use super::super::fixtures::{ME, ip, set, task};
@@ -56,7 +54,7 @@ fn assignments(stack: &str, services: &[&EndpointSet]) -> AssignmentSet {
         labels: [(STACK.to_owned(), stack.to_owned())].into(),
         ..ServiceSpec::default()
     };
-    let (_, version) = Service::create(ServiceId::from_bytes([7; 16]), spec, Format::NETWORKS);
+    let (_, version) = Service::create(ServiceId::from_bytes([7; 16]), spec);
     set.insert(AssignmentItem::SpecVersion(Arc::new(version)));
     for service in services {
         set.insert(AssignmentItem::Endpoints(Arc::new((*service).clone())));

@@ -1,8 +1,8 @@
 //! Tests of network policy checks between the services of a small cluster.
 
+use swarm_domain::ServiceSpec;
 use swarm_domain::network::rule::{ProtectedDestinations, parse_destination};
 use swarm_domain::service::{EndpointSpec, PortConfig, PublishMode};
-use swarm_domain::{Format, ServiceSpec};
 
 use crate::State;
 use crate::fixtures::{commit, create, service, small, version};
@@ -41,7 +41,6 @@ fn check(state: &State, from: &str, to: &str) -> Result<(bool, String), String> 
 
 #[test]
 fn the_result_names_the_deciding_rule() {
-    assert!(Format::NEWEST.has(Format::NETWORK_RULES));
     let state = state("deny web3 --to web2:22", "allow web1 --to web2:80, allow web3 --to web2");
     let rules = state.rules_of(state.service_named("web2").unwrap());
     assert_eq!(rules.len(), 3, "{rules:?}");

@@ -83,10 +83,10 @@ impl TestCluster {
     fn deploy_spec(&mut self, by: By, spec: ServiceSpec) -> Result<(), String> {
         let state = &self.0;
         let made = if let Some(it) = state.service_named(&spec.name) {
-            it.with_spec(spec, state.current_spec(it).unwrap(), state.format())
+            it.with_spec(spec, state.current_spec(it).unwrap())
         } else {
             let number = u8::try_from(state.services.values().count() + 1).unwrap();
-            Service::create(service_id(number), spec, state.format())
+            Service::create(service_id(number), spec)
         };
         self.store(by, made)
     }
@@ -231,14 +231,18 @@ fn an_owner_shares_a_host_name_and_hands_it_over() {
 }
 
 #[test]
-fn stacks_of_the_previous_release_keep_sharing_hosts_and_pools() {
-    let mut cluster = TestCluster::at(Format(4));
-    cluster.deploy(By::Admin, "blue_web", GUARDED_SHOP);
-    cluster.deploy(By::Admin, "green_web", GUARDED_SHOP);
-    cluster.deploy(By::Deployer, "api_web", "swarm.route=shop.test/api");
-    let before = cluster.table();
-    cluster.edit(|it| it.format = Format::NEWEST);
-    assert_eq!(cluster.table(), before);
+fn stacks_that_were_stored_without_claims_keep_sharing_hosts_and_pools() {
+    let mut cluster = TestCluster::at(Format::NEWEST);
+    let stored = [
+        ("blue_web", GUARDED_SHOP),
+        ("green_web", GUARDED_SHOP),
+        ("api_web", "swarm.route=shop.test/api"),
+    ];
+    for (number, (name, labels)) in (7..).zip(stored) {
+        let (service, version) = Service::create(service_id(number), spec(name, labels));
+        commit(&mut cluster.0, vec![create(service), create(version)]).0.unwrap();
+    }
+    assert_eq!(cluster.serving("shop.test"), "blue_web green_web");
     cluster.deploy(By::Admin, "blue_web", &format!("{GUARDED_SHOP}\ntraefik.enable=true"));
     cluster.deploy(By::Deployer, "api_web", "swarm.route=shop.test/api shop.test/v2");
     cluster.deploy(By::Admin, "a_web", GUARDED_SHOP);

@@ -1,7 +1,5 @@
 //! The scheduler's filters for devices: whether a node has those that a task requests, and whether they are free.
 
-use swarm_domain::Format;
-
 use super::{CandidateNode, NodeRejectionReason, NodeRequirements, ReasonSink};
 use crate::scheduling::devices::DeviceShortage;
 
@@ -31,16 +29,12 @@ pub(super) fn has_free_devices(
     }
 }
 
-/// Whether another filter rejects the node for the cause of a shortage: too few generic resources, or an agent that is too
-/// old to report its devices.
+/// Whether another filter rejects the node for the cause of a shortage: too few generic resources.
 fn has_more_precise_reason(
     requirements: &NodeRequirements,
     candidate: &CandidateNode<'_>,
     shortage: &DeviceShortage<'_>,
 ) -> bool {
-    if shortage.is_of_generic_resource() {
-        candidate.taken.capacity_for(candidate.node, &requirements.needs) == 0
-    } else {
-        !candidate.node.agent_supports(Format::DEVICE_ASSIGNMENTS)
-    }
+    shortage.is_of_generic_resource()
+        && candidate.taken.capacity_for(candidate.node, &requirements.needs) == 0
 }

@@ -43,8 +43,8 @@ pub enum NodeRejectionCategory {
     Spread,
     /// The node has reached its maximum of tasks on cluster networks.
     Network,
-    /// The node's agent is too old.
-    Release,
+    /// The node has reported no key for encrypted networks.
+    Encryption,
     /// The task's network has no free IP address left to give the node a gateway in that network.
     Gateway,
     /// The node has reached its maximum of tasks.
@@ -101,8 +101,8 @@ pub enum NodeRejectionReason<'a> {
     NetworkTaskLimit,
     /// The node has reached its maximum of tasks.
     TaskLimit,
-    /// The node's agent is too old.
-    Release,
+    /// The node has reported no key for encrypted networks.
+    Encryption,
 }
 
 impl NodeRejectionCategory {
@@ -133,8 +133,8 @@ impl NodeRejectionCategory {
             Self::Engine => {
                 format!("limit of {MAX_TASKS} tasks per engine reached on {nodes}")
             }
-            Self::Release => {
-                format!("release of swarm too old for this service on {nodes}: upgrade")
+            Self::Encryption => {
+                format!("no key for encrypted networks on {nodes}")
             }
             Self::Gateway => {
                 format!("no address left in the service's network for a gateway on {nodes}")
@@ -195,7 +195,7 @@ impl fmt::Display for NodeRejectionReason<'_> {
                 write!(f, "has {MAX_NETWORKED_TASKS} tasks, the maximum on cluster networks")
             }
             Self::TaskLimit => write!(f, "has {MAX_TASKS} tasks, the maximum per engine"),
-            Self::Release => f.write_str("its release of swarm is too old for this service"),
+            Self::Encryption => f.write_str("has no key for encrypted networks"),
         }
     }
 }

@@ -149,7 +149,6 @@ impl<'a> CapacityEstimator<'a> {
             taken: &taken,
             own: found.own,
             is_disconnected: false,
-            is_old: false,
             is_ready_and_untainted: false,
             services: &services,
             anti_affine: affinity.anti_affine_to(self.service),

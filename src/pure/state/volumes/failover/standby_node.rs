@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use swarm_domain::node::{Availability, Role};
 use swarm_domain::volume::failover::FailoverPolicy;
-use swarm_domain::{Format, Node, NodeId, Timestamp};
+use swarm_domain::{Node, NodeId, Timestamp};
 
 use super::{FailoverGroup, FailoverObstacle, StandbyAttempts, down_since};
 use crate::volumes::group::refusal_to_run;
@@ -76,11 +76,6 @@ impl<'a> FailoverGroup<'a> {
         }
         if node.has_broken_disk() {
             return Err(format!("a disk of {host} accepts no writes"));
-        }
-        let source = self.state.node(self.node).map(Arc::as_ref);
-        let mut nodes = source.into_iter().chain([node]);
-        if let Some(old) = nodes.find(|it| !it.agent_supports(Format::VOLUME_FAILOVER)) {
-            return Err(format!("{} runs an earlier release: upgrade it", old.title()));
         }
         for volume in self.volumes() {
             let has_own_data = data.claimed_copy(node.id, volume).is_some()

@@ -4,7 +4,7 @@
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::volume::failover::FailoverPolicy;
 use swarm_domain::volume::lease::FencingMode;
-use swarm_domain::{Format, Node, Timestamp};
+use swarm_domain::{Node, Timestamp};
 
 use super::{FailoverGroup, FailoverStep, down_since};
 
@@ -30,8 +30,7 @@ impl FailoverGroup<'_> {
         let is_away = standby.is_shutting_down() || self.stays_down(standby, now);
         // An old copy whose updates have not failed is about to be updated.
         if is_away || is_too_old && copies().any(|it| !it.error.is_empty()) {
-            let is_due = self.state.format().has(Format::STANDBY_WITHDRAWAL)
-                && copies().any(|it| !it.is_withdrawn);
+            let is_due = copies().any(|it| !it.is_withdrawn);
             return is_due.then_some(FailoverStep::WithdrawStandby);
         }
         // Once the source has confirmed the withdrawal, its next report of a lease cannot be an outdated one.

@@ -16,7 +16,7 @@ fn restored() -> State {
     commit(&mut state, vec![put(cluster.clone(), Precondition::Any)]).0.unwrap();
     set_claim(&mut state, Timestamp(10));
     let mut cluster = cluster;
-    cluster.spec.last_restore = state.restore_record(RESTORED_AT, [Arc::new(node(9))].iter());
+    cluster.spec.last_restore = Some(state.restore_record(RESTORED_AT, [Arc::new(node(9))].iter()));
     commit(&mut state, vec![put(cluster, Precondition::Any)]).0.unwrap();
     state
 }
@@ -101,12 +101,4 @@ fn a_choice_ends_the_uncertainty_even_if_the_clock_is_behind() {
     let chosen_at = state.time_of_choice("data");
     set_claim(&mut state, chosen_at);
     assert_eq!(text(&state), None);
-}
-
-#[test]
-fn a_state_of_format_5_gets_no_record_of_a_restore() {
-    let mut state = small();
-    let cluster = Cluster { format: Format(5), ..cluster() };
-    commit(&mut state, vec![put(cluster, Precondition::Any)]).0.unwrap();
-    assert_eq!(state.restore_record(RESTORED_AT, std::iter::empty()), None);
 }
