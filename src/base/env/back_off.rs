@@ -14,7 +14,6 @@ pub struct ExponentialBackoff {
 
 impl ExponentialBackoff {
     /// Creates a backoff that starts at `initial` and doubles up to `max`.
-    #[must_use]
     pub const fn new(initial: Duration, max: Duration) -> Self {
         Self { initial, max, next: initial }
     }
@@ -43,13 +42,11 @@ impl ExponentialBackoff {
 
     /// Returns the backoff delay after a given number of retries, each of which doubles the initial delay. It is meant
     /// for callers that count their own attempts.
-    #[must_use]
     pub fn delay_after(&self, retries: u32) -> Duration {
         self.initial.saturating_mul(2_u32.saturating_pow(retries)).min(self.max)
     }
 
     /// Returns the next backoff delay without advancing the backoff.
-    #[must_use]
     pub const fn peek(&self) -> Duration {
         self.next
     }

@@ -34,13 +34,11 @@ impl fmt::Debug for PooledBuffer {
 
 impl BufferPool {
     /// Creates a pool that keeps at most `capacity` idle buffers.
-    #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self { spare: Arc::default(), capacity }
     }
 
     /// Takes a buffer of the given length from the pool. The buffer may still contain the data of its previous user.
-    #[must_use]
     pub fn take(&self, length: usize) -> PooledBuffer {
         let spare = self.spare.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let mut bytes = spare.unwrap_or_default();
@@ -51,7 +49,6 @@ impl BufferPool {
 
 impl PooledBuffer {
     /// Converts the buffer to immutable bytes. The buffer returns to its pool when the last slice is dropped.
-    #[must_use]
     pub fn freeze(self) -> Bytes {
         Bytes::from_owner(self)
     }

@@ -14,7 +14,6 @@ pub struct Instant(pub Duration);
 
 impl Instant {
     /// The time that passed since `earlier`; zero if `earlier` is later.
-    #[must_use]
     pub const fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
@@ -50,10 +49,7 @@ impl dyn Clock {
         self.sleep(self.aligned_interval(about))
     }
 
-    /// Runs a future for at most a duration.
-    ///
-    /// # Errors
-    /// `Elapsed` when it did not complete in time; the future is dropped then.
+    /// Runs a future for at most a duration. Fails with `Elapsed` when it did not complete in time; the future is dropped then.
     pub async fn timeout<F: Future>(
         &self,
         limit: Duration,
@@ -80,7 +76,6 @@ pub struct SystemClock {
 
 impl SystemClock {
     /// Starts counting monotonic time now.
-    #[must_use]
     pub fn new() -> Self {
         Self { started: tokio::time::Instant::now() }
     }

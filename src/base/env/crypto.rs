@@ -26,7 +26,6 @@ pub use task_tls::task_tls_config;
     deprecated,
     reason = "ring is the only provider in use (docs/contributing/decisions.md#tls-provider)"
 )]
-#[must_use]
 pub fn tls_provider() -> rustls::crypto::CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
@@ -57,7 +56,6 @@ impl fmt::Debug for EncryptionKey {
 
 impl EncryptionKey {
     /// A key made of 32 secret bytes.
-    #[must_use]
     pub fn new(bytes: &[u8; 32]) -> Self {
         #[expect(clippy::expect_used, reason = "the length is the algorithm's, by type")]
         let unbound = UnboundKey::new(&aead::CHACHA20_POLY1305, bytes).expect("32 bytes are a key");
@@ -73,7 +71,6 @@ impl EncryptionKey {
     }
 
     /// Encrypts data to `nonce || ciphertext || tag`. Decryption needs the same `purpose`.
-    #[must_use]
     pub fn encrypt(&self, entropy: &dyn Entropy, purpose: &[u8], plain: &[u8]) -> Vec<u8> {
         let mut nonce = [0; aead::NONCE_LEN];
         entropy.fill(&mut nonce);
@@ -94,9 +91,6 @@ impl EncryptionKey {
     }
 
     /// Decrypts the result of [`Self::encrypt`].
-    ///
-    /// # Errors
-    /// [`DecryptError`] when a single bit, the key or the purpose differs.
     pub fn decrypt(&self, purpose: &[u8], encrypted: &[u8]) -> Result<Vec<u8>, DecryptError> {
         let (nonce, rest) = encrypted.split_at_checked(aead::NONCE_LEN).ok_or(DecryptError)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| DecryptError)?;
@@ -112,7 +106,6 @@ impl EncryptionKey {
 }
 
 /// The SHA-256 digest of some bytes.
-#[must_use]
 pub fn digest(bytes: &[u8]) -> [u8; 32] {
     let mut hasher = Hasher::new();
     hasher.update(bytes);
@@ -120,7 +113,6 @@ pub fn digest(bytes: &[u8]) -> [u8; 32] {
 }
 
 /// The SHA-1 digest of some bytes: only for old formats that have nothing better.
-#[must_use]
 pub fn legacy_digest(bytes: &[u8]) -> [u8; 20] {
     let mut result = [0; 20];
     result.copy_from_slice(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref());
@@ -147,7 +139,6 @@ impl Default for Hasher {
 
 impl Hasher {
     /// Creates a hasher without any input.
-    #[must_use]
     pub fn new() -> Self {
         Self { context: digest::Context::new(&digest::SHA256) }
     }
@@ -158,7 +149,6 @@ impl Hasher {
     }
 
     /// Returns the SHA-256 digest of all bytes that were added.
-    #[must_use]
     pub fn finish(self) -> [u8; 32] {
         let mut out = [0; 32];
         out.copy_from_slice(self.context.finish().as_ref());
@@ -167,7 +157,6 @@ impl Hasher {
 }
 
 /// HMAC-SHA-256 of a message under a key of any length.
-#[must_use]
 pub fn hmac(key: &[u8], message: &[u8]) -> [u8; 32] {
     let key = hmac::Key::new(hmac::HMAC_SHA256, key);
     let mut out = [0; 32];
@@ -176,7 +165,6 @@ pub fn hmac(key: &[u8], message: &[u8]) -> [u8; 32] {
 }
 
 /// The HMAC of a message with an algorithm as TSIG names it (RFC 8945 §6); `None` for an unknown algorithm.
-#[must_use]
 pub fn hmac_named(algorithm: &str, key: &[u8], message: &[u8]) -> Option<Vec<u8>> {
     let algorithm = match algorithm {
         "hmac-sha1" => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
@@ -190,7 +178,6 @@ pub fn hmac_named(algorithm: &str, key: &[u8], message: &[u8]) -> Option<Vec<u8>
 
 /// Derives a key from a passphrase with PBKDF2-HMAC-SHA-256, which makes guessing slow. Zero rounds
 /// count as one.
-#[must_use]
 pub fn derive_from_passphrase(passphrase: &[u8], salt: &[u8], rounds: u32) -> [u8; 32] {
     let rounds = std::num::NonZeroU32::new(rounds).unwrap_or(std::num::NonZeroU32::MIN);
     let mut key = [0; 32];
@@ -200,7 +187,6 @@ pub fn derive_from_passphrase(passphrase: &[u8], salt: &[u8], rounds: u32) -> [u
 
 /// Whether two byte strings are equal. The time does not depend on where they differ, but may
 /// depend on their lengths.
-#[must_use]
 pub fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
     if left.len() != right.len() {
         return false;

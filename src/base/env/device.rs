@@ -29,15 +29,9 @@ pub trait StorageDevice: Send + Sync + Debug + 'static {
     fn log(&self) -> LogLocation;
 
     /// Opens a file for durable in-place overwrites at given offsets.
-    ///
-    /// # Errors
-    /// When the file does not exist, or on an I/O error.
     fn open_slots(&self, path: &Path) -> io::Result<Box<dyn OverwritableFile>>;
 
     /// Opens a file to which data is only appended.
-    ///
-    /// # Errors
-    /// When the file does not exist, or on an I/O error.
     fn open_append(&self, path: &Path) -> io::Result<Box<dyn AppendOnlyFile>>;
 
     /// Creates a directory and its parents durably, accessible to its owner only; succeeds if it exists.
@@ -52,9 +46,6 @@ pub trait StorageDevice: Send + Sync + Debug + 'static {
 
     /// Replaces a file durably with the output of `write`: the file has either its old content or
     /// the new, never a mixture.
-    ///
-    /// # Errors
-    /// On an I/O error of the device or of `write`.
     fn replace(
         &self,
         path: &Path,
@@ -70,10 +61,7 @@ pub trait StorageDevice: Send + Sync + Debug + 'static {
     /// The length of a file in bytes; `None` if there is no such file.
     fn length(&self, path: &Path) -> Option<u64>;
 
-    /// Reserves disk space with a file whose blocks are allocated.
-    ///
-    /// # Errors
-    /// When there is too little space; no file is left then.
+    /// Reserves disk space with a file whose blocks are allocated. Fails when there is too little space; no file is left then.
     fn reserve_space(&self, path: &Path, bytes: u64) -> io::Result<()>;
 
     /// Bytes that can still be written to the file system that contains a path.
@@ -121,7 +109,6 @@ pub struct FileSystemStorage {
 
 impl FileSystemStorage {
     /// Creates a device that creates new Raft logs in the given storage format. Existing logs keep their format.
-    #[must_use]
     pub const fn new(logs: LogStorageFormat) -> Self {
         Self { logs }
     }

@@ -41,10 +41,8 @@ pub trait RaftLogStorageBackend: Send + Sync + Debug + 'static {
     /// Reads a named metadata value; `None` if it was never set.
     fn meta(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
 
-    /// Calls `visit` for each Raft log record in a range of log indexes, in order.
-    ///
-    /// # Errors
-    /// On an I/O error of the device, or an error of `visit`, which ends the scan.
+    /// Calls `visit` for each Raft log record in a range of log indexes, in order. Fails on an I/O error of the device, or an
+    /// error of `visit`, which ends the scan.
     fn scan(
         &self,
         indexes: RangeInclusive<u64>,

@@ -11,7 +11,6 @@ pub trait Entropy: Send + Sync + Debug {
 
 impl dyn Entropy {
     /// 16 unpredictable bytes, for an id.
-    #[must_use]
     pub fn id(&self) -> [u8; 16] {
         let mut bytes = [0; 16];
         self.fill(&mut bytes);
@@ -19,7 +18,6 @@ impl dyn Entropy {
     }
 
     /// 32 unpredictable bytes, for a key or a seed.
-    #[must_use]
     pub fn key(&self) -> [u8; 32] {
         let mut bytes = [0; 32];
         self.fill(&mut bytes);
@@ -27,7 +25,6 @@ impl dyn Entropy {
     }
 
     /// An unpredictable number.
-    #[must_use]
     pub fn number(&self) -> u64 {
         let mut bytes = [0; 8];
         self.fill(&mut bytes);
@@ -35,7 +32,6 @@ impl dyn Entropy {
     }
 
     /// A duration between half of `around` and one and a half times it, for back-offs.
-    #[must_use]
     pub fn jitter(&self, around: Duration) -> Duration {
         let nanos = u64::try_from(around.as_nanos()).unwrap_or(u64::MAX).max(1);
         Duration::from_nanos(nanos / 2 + self.number() % nanos)

@@ -32,12 +32,10 @@ macro_rules! points {
         }
 
         impl Failpoint {
-            /// All failpoints.
             pub const ALL: &[Self] = &[$(Self::$point),+];
 
             /// Returns the name by which the failpoint is selected in the environment variable that configures
             /// failpoints.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$point => $name),+
@@ -125,9 +123,6 @@ pub struct ParseFailpointError {
 impl Failpoints {
     /// Parses a list of failpoints, separated by semicolons. Each has the form `POINT=EFFECT[@N]`, where `@N` limits the
     /// effect to the Nth time that the point is reached.
-    ///
-    /// # Errors
-    /// The first item that cannot be read.
     pub fn parse(text: &str) -> Result<Self, ParseFailpointError> {
         let items = text.split(';').map(str::trim).filter(|item| !item.is_empty());
         let rules = items

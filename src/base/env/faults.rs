@@ -100,21 +100,18 @@ impl InjectedFaults {
     pub const NONE: Self = Self { bug: None, points: None };
 
     /// Creates faults with a single injected bug, to check that the tests detect it.
-    #[must_use]
     pub const fn with(bug: InjectedBug) -> Self {
         Self { bug: Some(bug), points: None }
     }
 
     /// Whether the given injected bug (a deliberate bug that tests must detect) is enabled. Release builds contain no
     /// code for injected bugs.
-    #[must_use]
     pub fn has(self, bug: InjectedBug) -> bool {
         cfg!(debug_assertions) && self.bug == Some(bug)
     }
 
     /// Creates faults with the failpoints that an environment variable configures. Their hits are counted until the
     /// process ends.
-    #[must_use]
     pub fn armed(points: Failpoints) -> Self {
         Self { bug: None, points: Some(Box::leak(Box::new(points))) }
     }

@@ -12,18 +12,13 @@ use nix::errno::Errno;
 use swarm_domain::collections::DynSort as _;
 
 /// Replaces a file: writes a new file beside the old one, syncs and renames it, and syncs the
-/// directory. Only the owner may read the file.
-///
-/// # Errors
-/// The old content is untouched unless the last step, the sync of the directory, fails.
+/// directory. Only the owner may read the file. The old content is untouched unless the last step, the sync of the directory,
+/// fails.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     replace_with(path, |file| file.write_all(content))
 }
 
 /// As [`replace`], with content that a function writes.
-///
-/// # Errors
-/// As [`replace`], and the errors of `write`.
 pub fn replace_with(
     path: &Path,
     write: impl FnOnce(&mut File) -> io::Result<()>,
@@ -41,16 +36,12 @@ pub fn replace_with(
 }
 
 /// Whether this process has run out of files or memory, so that an error says nothing about the file or peer that it was opening.
-#[must_use]
 pub fn is_local_shortage(error: &io::Error) -> bool {
     let code = error.raw_os_error().map(Errno::from_raw);
     matches!(code, Some(Errno::EMFILE | Errno::ENFILE | Errno::ENOBUFS | Errno::ENOMEM))
 }
 
 /// The content of a file; `None` if there is no such file.
-///
-/// # Errors
-/// When reading fails for another reason than a missing file.
 pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Ok(content) => Ok(Some(content)),
@@ -61,9 +52,6 @@ pub fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// The content of a file as stored on the device: the file's pages in the page cache are dropped
 /// first.
-///
-/// # Errors
-/// When reading fails.
 pub fn read_from_device(path: &Path) -> io::Result<Vec<u8>> {
     let mut file = File::open(path)?;
     drop_cache(&file);
@@ -74,9 +62,6 @@ pub fn read_from_device(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Writes another process's unsynced changes of a file to the device and drops the file's page
 /// cache, which may hold changes that the device lost in a failed sync.
-///
-/// # Errors
-/// When syncing fails.
 pub fn sync_and_drop_cache(file: &File) -> io::Result<()> {
     file.sync_data()?;
     drop_cache(file);
@@ -101,9 +86,6 @@ pub fn drop_cached_range(file: &File, part: std::ops::Range<u64>) {
 }
 
 /// Removes a file; succeeds if it does not exist.
-///
-/// # Errors
-/// When removing fails for another reason than a missing file.
 pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Ok(()) => sync_parent(path),
@@ -113,9 +95,6 @@ pub fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Removes a directory recursively; succeeds if it does not exist.
-///
-/// # Errors
-/// When removing fails for another reason than a missing directory.
 pub fn remove_dir(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Ok(()) => sync_parent(path),
@@ -125,9 +104,6 @@ pub fn remove_dir(path: &Path) -> io::Result<()> {
 }
 
 /// Creates a directory and its parents durably, accessible to its owner only; succeeds if it exists.
-///
-/// # Errors
-/// When creating or syncing fails.
 pub fn private_dir(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     fs::set_permissions(path, fs::Permissions::from_mode(0o700))?;
@@ -136,9 +112,6 @@ pub fn private_dir(path: &Path) -> io::Result<()> {
 }
 
 /// The files of a directory whose names start with a prefix, in the order of their names.
-///
-/// # Errors
-/// When listing fails.
 pub fn list(dir: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -152,26 +125,17 @@ pub fn list(dir: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Makes the names of the files in a directory durable.
-///
-/// # Errors
-/// When opening or syncing fails.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
 /// Bytes that an unprivileged process can still write to the file system that contains a path.
-///
-/// # Errors
-/// When `statvfs` fails.
 pub fn free_space(path: &Path) -> io::Result<u64> {
     let stats = nix::sys::statvfs::statvfs(path)?;
     Ok(stats.blocks_available().saturating_mul(stats.fragment_size()))
 }
 
-/// Reserves disk space with a file whose blocks are allocated.
-///
-/// # Errors
-/// When there is too little space; no file is left then.
+/// Reserves disk space with a file whose blocks are allocated. Fails when there is too little space; no file is left then.
 pub fn reserve_space(path: &Path, bytes: u64) -> io::Result<()> {
     let file =
         OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;

@@ -25,7 +25,6 @@ pub struct HttpOrigin {
 
 impl HttpOrigin {
     /// The server that a URL names.
-    #[must_use]
     pub fn of(uri: &Uri) -> Self {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let is_https = uri.scheme_str() == Some("https");
@@ -111,7 +110,6 @@ impl ForwardProxySettings {
     }
 
     /// The variables that pass these settings to another program, in both upper and lower case.
-    #[must_use]
     pub fn variables(&self) -> Vec<(String, String)> {
         let values = [&self.https_proxy, &self.http_proxy, &self.no_proxy];
         let all = [HTTPS_PROXY, HTTP_PROXY, NO_PROXY].into_iter().zip(values);
@@ -121,10 +119,8 @@ impl ForwardProxySettings {
         all.filter(|(_, value)| !value.is_empty()).flat_map(in_both_cases).collect()
     }
 
-    /// The proxy for requests to a server; `None` if they are sent directly.
-    ///
-    /// # Errors
-    /// Fails if the variable that applies is invalid. The message does not contain its value.
+    /// The proxy for requests to a server; `None` if they are sent directly. Fails if the variable that applies is invalid. The
+    /// message does not contain its value.
     pub fn proxy_for(&self, server: &HttpOrigin) -> Result<Option<ForwardProxy>, String> {
         let (variable, value) = match server.is_https {
             true => (HTTPS_PROXY, &self.https_proxy),

@@ -24,7 +24,6 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub const NOBODY: u32 = 65_534;
 
 /// Prepares the process `swarm NAME`, of the daemon's own version.
-#[must_use]
 pub fn command(name: &str) -> Command {
     let mut command = detached("/proc/self/exe");
     command.arg(name);
@@ -32,7 +31,6 @@ pub fn command(name: &str) -> Command {
 }
 
 /// Prepares a process that inherits neither environment, working directory, standard streams nor process group.
-#[must_use]
 pub fn detached(program: &str) -> Command {
     let mut command = Command::new(program);
     command.env_clear().current_dir("/").process_group(0);
@@ -61,7 +59,6 @@ struct ThreadStat {
 
 impl HelperProcess {
     /// Returns the process that a PID file names, if it still runs `swarm COMMAND`.
-    #[must_use]
     pub fn find(pid_file: &Path, command: &str) -> Option<Self> {
         let pid = std::fs::read_to_string(pid_file).ok()?.parse().ok()?;
         let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
@@ -69,15 +66,11 @@ impl HelperProcess {
     }
 
     /// Writes the process's PID file.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
     pub fn record(self, pid_file: &Path) -> io::Result<()> {
         files::replace(pid_file, self.0.to_string().as_bytes())
     }
 
     /// Whether the process has exited, or has been stopped by a signal. This check is cheap, and does not wake it.
-    #[must_use]
     pub fn is_stopped(self) -> bool {
         let main = PathBuf::from(format!("/proc/{0}/task/{0}", self.0));
         // The read also fails if this process can open no more files.

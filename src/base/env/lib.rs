@@ -80,7 +80,6 @@ pub struct Env {
 
 impl Env {
     /// Creates the environment of the real machine, with the default storage format for the Raft log.
-    #[must_use]
     pub fn system() -> Self {
         Self {
             clock: Arc::new(SystemClock::new()),

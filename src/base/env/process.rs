@@ -31,7 +31,6 @@ pub struct ProcessGroupGuard(Option<Pid>);
 
 impl ProcessGroupGuard {
     /// Creates the guard for a child process that was started in a process group of its own.
-    #[must_use]
     pub fn of(command: &tokio::process::Child) -> Self {
         Self(command.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw))
     }
@@ -66,7 +65,6 @@ pub fn raise_open_file_limit() {
 }
 
 /// The current usage of this process; `None` if the kernel's data cannot be read.
-#[must_use]
 pub fn usage() -> Option<ProcessUsage> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     let boot = std::fs::read_to_string("/proc/stat").ok()?;

@@ -33,10 +33,8 @@ pub enum ProgramError {
 }
 
 /// Runs a program with the given standard input, and captures the output streams that the command
-/// pipes. The program is killed if the future is dropped.
-///
-/// # Errors
-/// Fails if the program cannot be started or exceeds its timeout. An exit status is never an error.
+/// pipes. The program is killed if the future is dropped. Fails if the program cannot be started or exceeds its timeout. An
+/// exit status is never an error.
 pub async fn run_program(
     env: &Env,
     command: &mut Command,

@@ -22,7 +22,6 @@ pub struct ResolverConfig {
 
 impl ResolverConfig {
     /// The settings of this host. Without a configured name server, localhost is queried.
-    #[must_use]
     pub fn of_host() -> Self {
         let mut found = Self::read(RESOLV_CONF);
         if found.servers.is_empty() {
@@ -32,7 +31,6 @@ impl ResolverConfig {
     }
 
     /// The upstream DNS settings of systemd-resolved's local stub resolver; empty on hosts without one.
-    #[must_use]
     pub fn behind_stub() -> Self {
         Self::read(SYSTEMD_UPSTREAM_CONF)
     }

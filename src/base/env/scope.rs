@@ -33,14 +33,12 @@ pub trait SimulatedLatency: Send + Sync + Debug {
 
 impl AsyncTaskScope {
     /// Creates the root cancellation scope, which owns async tasks and has no parent scope.
-    #[must_use]
     pub fn root(name: &str) -> Self {
         let (cancel, tasks) = (CancellationToken::new(), TaskTracker::new());
         Self { name: name.into(), cancel, tasks, latency: None }
     }
 
     /// Creates the root cancellation scope for the async tasks of a process in a single-threaded simulation test.
-    #[must_use]
     pub fn simulated(name: &str, latency: Arc<dyn SimulatedLatency>) -> Self {
         Self { latency: Some(latency), ..Self::root(name) }
     }
@@ -109,7 +107,6 @@ impl AsyncTaskScope {
         self.cancel.cancelled().await;
     }
 
-    #[must_use]
     pub fn is_cancelled(&self) -> bool {
         self.cancel.is_cancelled()
     }

@@ -26,7 +26,6 @@ pub struct HostTimeZones(Arc<Mutex<TimeZoneDatabase>>);
 
 impl HostTimeZones {
     /// Returns the time zone rules that are currently loaded.
-    #[must_use]
     pub fn database(&self) -> TimeZoneDatabase {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -15,7 +15,6 @@ pub struct TokenBucketRate {
 
 impl TokenBucketRate {
     /// Creates a rate of one token per `interval`, for a bucket that holds `burst` tokens.
-    #[must_use]
     pub const fn new(interval: Duration, burst: u32) -> Self {
         Self { interval, refill_time: interval.saturating_mul(burst) }
     }
@@ -28,19 +27,14 @@ pub struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Takes a token that is available now.
-    ///
-    /// # Errors
-    /// Returns the time until the next token if the bucket is empty.
+    /// Takes a token that is available now. Returns the time until the next token if the bucket is empty.
     #[inline]
     pub fn take(&mut self, rate: TokenBucketRate, now: Instant) -> Result<(), Duration> {
         self.reserve(rate, now, Duration::ZERO).map(drop)
     }
 
-    /// Takes a token that is available within `max_wait`, and returns how long to wait for it.
-    ///
-    /// # Errors
-    /// Returns the time until the next token if that is longer. No token is taken then.
+    /// Takes a token that is available within `max_wait`, and returns how long to wait for it. Returns the time until the next
+    /// token if that is longer. No token is taken then.
     #[inline]
     pub fn reserve(
         &mut self,
@@ -58,7 +52,6 @@ impl TokenBucket {
     }
 
     /// Whether the token bucket is full. A full bucket equals a new one, so it need not be stored.
-    #[must_use]
     pub fn is_full(self, now: Instant) -> bool {
         self.full_at <= now
     }

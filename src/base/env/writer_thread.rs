@@ -28,9 +28,6 @@ pub struct WriterClosed;
 impl<J: Send + 'static> WriterThread<J> {
     /// Starts the thread. The thread ends when the last handle is dropped, and then completes the
     /// returned receiver.
-    ///
-    /// # Errors
-    /// When the system cannot start another thread.
     pub fn start(
         scope: &AsyncTaskScope,
         name: &'static str,
@@ -61,9 +58,6 @@ impl<J: Send + 'static> WriterThread<J> {
     }
 
     /// Queues a job; waits while the queue is full.
-    ///
-    /// # Errors
-    /// [`WriterClosed`] when the thread has ended.
     pub async fn send(&self, job: J) -> Result<(), WriterClosed> {
         self.jobs.send(job).await.map_err(|_| WriterClosed)
     }

@@ -30,9 +30,6 @@ pub(super) const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_secs(3600);
 pub const MAX_REQUEST_BYTES: usize = 4096;
 
 /// Creates the root certificate and key of a new cluster.
-///
-/// # Errors
-/// When there is no randomness for the key.
 pub fn create(cluster: ClusterId, now: Timestamp) -> Result<CertificateAuthority, IdentityError> {
     let key = KeyPair::generate().map_err(|error| failed(&error))?;
     let root = root_params(cluster, now)?.self_signed(&key).map_err(|error| failed(&error))?;
@@ -41,9 +38,6 @@ pub fn create(cluster: ClusterId, now: Timestamp) -> Result<CertificateAuthority
 
 /// Creates the next root certificate and cross-signs it with the cluster's current root, so that nodes that trust only
 /// the old root accept certificates of the next one.
-///
-/// # Errors
-/// When there is no randomness for the key, or the cluster's CA is damaged.
 pub fn start_rotation(cluster: &Cluster, now: Timestamp) -> Result<RootRotation, IdentityError> {
     let key = KeyPair::generate().map_err(|error| failed(&error))?;
     let root = root_params(cluster.id, now)?.self_signed(&key).map_err(|error| failed(&error))?;
@@ -103,9 +97,6 @@ impl std::fmt::Debug for SigningRequest {
 impl SigningRequest {
     /// Parses a certificate signing request of at most [`MAX_REQUEST_BYTES`], and checks that it was signed with its own
     /// private key.
-    ///
-    /// # Errors
-    /// When the request is too large, malformed, or signed by another key.
     pub fn from_pem(pem: &str) -> Result<Self, IdentityError> {
         if pem.len() > MAX_REQUEST_BYTES {
             return Err(IdentityError::Request(format!(
@@ -118,17 +109,12 @@ impl SigningRequest {
     }
 
     /// Returns the node ID that is derived from the public key in this certificate signing request.
-    #[must_use]
     pub fn node_id(&self) -> NodeId {
         node_id_of(self.csr.public_key.der_bytes())
     }
 
     /// Parses and verifies a node's previous certificate, which the cluster CA must have signed for the same key as in
     /// this signing request. The previous certificate may have expired.
-    ///
-    /// # Errors
-    /// When no root that the cluster trusts now has signed the certificate, or it belongs to
-    /// another key.
     pub fn verify_previous_certificate(
         &self,
         cluster: &Cluster,
@@ -148,9 +134,6 @@ impl SigningRequest {
 }
 
 /// Signs a certificate that is valid for `validity` (at least [`MIN_VALIDITY`]) from now on, and returns it as PEM.
-///
-/// # Errors
-/// When the CA's certificate or key is damaged.
 pub fn sign(
     authority: &CertificateAuthority,
     request: SigningRequest,
@@ -194,9 +177,6 @@ pub struct IssuedCertificate {
 }
 
 /// Signs a node certificate with the cluster's current CA. The validity period comes from the cluster's settings.
-///
-/// # Errors
-/// When the cluster's CA is damaged.
 pub fn issue(
     cluster: &Cluster,
     request: SigningRequest,
@@ -213,9 +193,6 @@ pub fn issue(
 
 /// The SHA-256 digest of all root certificates of a PEM text, in their order. For a single
 /// certificate it equals [`digest`].
-///
-/// # Errors
-/// When the text has no certificate.
 pub fn trust_digest(roots_pem: &str) -> Result<[u8; 32], IdentityError> {
     let mut hasher = crypto::Hasher::new();
     for root in certificates(roots_pem)? {
@@ -235,9 +212,6 @@ pub(super) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, Id
 }
 
 /// The SHA-256 digest of a root certificate, as join tokens carry it.
-///
-/// # Errors
-/// When the text is not a PEM certificate.
 pub fn digest(root_pem: &str) -> Result<[u8; 32], IdentityError> {
     let der = CertificateDer::from_pem_slice(root_pem.as_bytes())
         .map_err(|error| IdentityError::Authority(format!("no PEM certificate: {error}")))?;

@@ -27,18 +27,12 @@ impl fmt::Debug for NodeKey {
 
 impl NodeKey {
     /// Generates a new private key with the operating system's random number generator.
-    ///
-    /// # Errors
-    /// When there is no randomness.
     pub fn generate() -> Result<Self, IdentityError> {
         let pair = KeyPair::generate().map_err(|error| IdentityError::Key(error.to_string()))?;
         Ok(Self { pair })
     }
 
     /// Reads the private key of an existing certificate.
-    ///
-    /// # Errors
-    /// When the text is not the PEM of a private key.
     pub fn from_pem(pem: &Sensitive) -> Result<Self, IdentityError> {
         let unusable = |reason: String| IdentityError::Key(reason);
         let text = std::str::from_utf8(pem.expose()).map_err(|it| unusable(it.to_string()))?;
@@ -47,22 +41,17 @@ impl NodeKey {
     }
 
     /// Returns the node ID that is derived from this key pair. A node that joins the cluster with the key gets this ID.
-    #[must_use]
     pub fn node_id(&self) -> NodeId {
         node_id_of(self.pair.der_bytes())
     }
 
     /// The private key, PEM (PKCS#8).
-    #[must_use]
     pub fn pem(&self) -> Sensitive {
         Sensitive::new(self.pair.serialize_pem().as_bytes())
     }
 
     /// A certificate signing request, as PEM. The request names no subject: the CA decides whom the certificate
     /// identifies.
-    ///
-    /// # Errors
-    /// When signing fails.
     pub fn request(&self) -> Result<String, IdentityError> {
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
@@ -75,9 +64,6 @@ impl NodeKey {
 
 /// Creates a certificate signing request for the host names of a web site, in DER form. The private key comes from
 /// [`NodeKey::generate`].
-///
-/// # Errors
-/// When the key cannot be read, or a name is not a valid host name.
 pub fn site_request(key: &Sensitive, names: &[String]) -> Result<Vec<u8>, IdentityError> {
     let key = NodeKey::from_pem(key)?;
     let unusable = |error: rcgen::Error| IdentityError::Request(error.to_string());
@@ -89,7 +75,6 @@ pub fn site_request(key: &Sensitive, names: &[String]) -> Result<Vec<u8>, Identi
 
 /// The ID of a node that enrols with a public key (its raw bits). Since the ID is a digest of the key, the node can
 /// repeat a request whose response was lost, and no other node can request the same ID.
-#[must_use]
 pub fn node_id_of(public_key: &[u8]) -> NodeId {
     let mut hasher = crypto::Hasher::new();
     hasher.update(b"swarm node id\0");
@@ -121,10 +106,6 @@ impl fmt::Debug for Certificate {
 
 impl Certificate {
     /// Reads the first certificate of a PEM text.
-    ///
-    /// # Errors
-    /// When the text has no certificate, or the certificate does not name exactly one node, role
-    /// and cluster.
     pub fn from_pem(pem: &str) -> Result<Self, IdentityError> {
         let der = CertificateDer::from_pem_slice(pem.as_bytes())
             .map_err(|error| IdentityError::Certificate(format!("no PEM certificate: {error}")))?;
@@ -132,9 +113,6 @@ impl Certificate {
     }
 
     /// Parses a node certificate from its DER encoding.
-    ///
-    /// # Errors
-    /// When the certificate does not name exactly one node, role and cluster.
     pub fn from_der(der: &CertificateDer<'_>) -> Result<Self, IdentityError> {
         let (rest, certificate) = X509Certificate::from_der(der)
             .map_err(|error| IdentityError::Certificate(error.to_string()))?;
@@ -149,16 +127,12 @@ impl Certificate {
     }
 
     /// Whether the certificate belongs to a public key (its raw bits).
-    #[must_use]
     pub(super) fn has_public_key(&self, public_key: &[u8]) -> bool {
         let parsed = X509Certificate::from_der(&self.der);
         parsed.is_ok_and(|(_, it)| it.public_key().subject_public_key.data.as_ref() == public_key)
     }
 
     /// Checks that the certificate is valid at a time.
-    ///
-    /// # Errors
-    /// When the certificate has expired or is not valid yet; the error has advice for the node's user.
     pub fn check_validity(&self, now: Timestamp) -> Result<(), IdentityError> {
         let (from, until) = (self.not_before, self.not_after);
         if now > until {
@@ -172,9 +146,6 @@ impl Certificate {
 
     /// Checks that a newly signed certificate is usable: it is already valid and not yet due for renewal. If it is not,
     /// the clock of the manager that signed it differs from this machine's clock.
-    ///
-    /// # Errors
-    /// [`IdentityError::ClockSkew`].
     pub fn check_fresh(&self, now: Timestamp) -> Result<(), IdentityError> {
         let (from, until) = (self.not_before, self.not_after);
         let left = until.since(now);
@@ -184,7 +155,6 @@ impl Certificate {
         Ok(())
     }
 
-    #[must_use]
     pub fn expired(&self, now: Timestamp) -> bool {
         now > self.not_after
     }

@@ -36,9 +36,6 @@ pub struct ClientCertificate {
 }
 
 /// Creates the root CA of a cluster's remote API port.
-///
-/// # Errors
-/// When there is no randomness for the key.
 pub fn client_root(
     cluster: ClusterId,
     now: Timestamp,
@@ -56,9 +53,6 @@ pub fn client_root(
 }
 
 /// Issues a client certificate for the owner of an account.
-///
-/// # Errors
-/// When the root is damaged.
 pub fn issue_client_certificate(
     root: &CertificateAuthority,
     account: &str,
@@ -100,9 +94,6 @@ fn sign(
 /// Builds the TLS configuration of a manager's remote API port. `names` are all host names and addresses that clients use
 /// for it. The handshake accepts any client certificate, or none: the API then authenticates the client by the
 /// certificate's digest, and can explain a refusal.
-///
-/// # Errors
-/// When the root is damaged, or a name is not a valid host name.
 pub fn remote_api_tls(
     root: &CertificateAuthority,
     names: &[String],

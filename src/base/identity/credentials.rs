@@ -42,18 +42,11 @@ pub struct Credentials {
 impl Credentials {
     /// Prepares the credentials for TLS. Checks that the parts belong together, but not that they
     /// are still valid, so that an expired identity can be shown to users.
-    ///
-    /// # Errors
-    /// When a part cannot be read, no trusted root has signed the certificate, or the key does not
-    /// belong to it.
     pub fn identity(&self, clock: &Arc<dyn Clock>) -> Result<Identity, IdentityError> {
         Identity::new(self, clock)
     }
 
     /// Reads the node's certificate.
-    ///
-    /// # Errors
-    /// When the certificate is not one of a node.
     pub fn certificate(&self) -> Result<Certificate, IdentityError> {
         Certificate::from_pem(&self.certificate_pem)
     }
@@ -74,7 +67,6 @@ impl Credentials {
     }
 
     /// Parses the text of a credentials file.
-    #[must_use]
     pub fn from_file(text: &str) -> Option<Self> {
         let (certificate, roots_and_key) = match text.split_once(ROOTS_SEPARATOR) {
             Some(parts) => parts,
@@ -91,9 +83,6 @@ impl Credentials {
 }
 
 /// Creates the CA of a new cluster and the credentials of its first manager, which gets a new ID unless `node` is given.
-///
-/// # Errors
-/// When there is no randomness for the keys.
 pub fn bootstrap_cluster(
     cluster: ClusterId,
     node: Option<NodeId>,
@@ -110,9 +99,6 @@ pub fn bootstrap_cluster(
 
 /// Issues a manager's key and certificate directly with the CA in the cluster state. They are for the node ID `node` if
 /// it is given, and otherwise for a new node.
-///
-/// # Errors
-/// When the CA is damaged, or there is no randomness for the key.
 pub fn issue_manager_credentials(
     cluster: &Cluster,
     node: Option<NodeId>,
@@ -165,7 +151,6 @@ struct PrivateKeyStorageSettings {
 impl CertificateDir {
     /// Creates the handle for the certificate directory below a state directory, without accessing any file. Private keys
     /// are written in plain text until an encryption key is set.
-    #[must_use]
     pub fn new(state_dir: &Path) -> Self {
         let file = state_dir.join("certificates").join("swarm-node.pem");
         Self { file, storage: Arc::default() }
@@ -183,10 +168,8 @@ impl CertificateDir {
     }
 
     /// Sets whether the private key is stored in plain text or encrypted, and durably rewrites the file if that changes.
-    /// Blocks for a disk sync.
-    ///
-    /// # Errors
-    /// When the file cannot be read or written, or the encryption key is not set; the file stays unchanged then.
+    /// Blocks for a disk sync. Fails when the file cannot be read or written, or the encryption key is not set; the file stays
+    /// unchanged then.
     pub fn set_protection(
         &self,
         protection: PrivateKeyEncryptionState,
@@ -203,18 +186,12 @@ impl CertificateDir {
     }
 
     /// Whether the private key is stored in plain text or encrypted; `None` if this machine is not a node.
-    ///
-    /// # Errors
-    /// When the file exists and cannot be read.
     pub fn protection(&self) -> Result<Option<PrivateKeyEncryptionState>, IdentityError> {
         let content = files::read(&self.file).map_err(|error| self.error("read", &error))?;
         Ok(content.as_deref().map(protection_of))
     }
 
     /// Reads the node's certificate, even while the private key is encrypted; `None` if this machine is not a node.
-    ///
-    /// # Errors
-    /// When the file exists and cannot be read.
     pub fn certificate(&self) -> Result<Option<Certificate>, IdentityError> {
         let content = files::read(&self.file).map_err(|error| self.error("read", &error))?;
         let text = content.as_deref().map(String::from_utf8_lossy);
@@ -222,28 +199,20 @@ impl CertificateDir {
     }
 
     /// Reads the credentials; `None` if this machine is not a node.
-    ///
-    /// # Errors
-    /// When the file exists and cannot be read.
     pub fn load(&self) -> Result<Option<Credentials>, IdentityError> {
         let key = self.storage().key.clone();
         let content = files::read(&self.file).map_err(|error| self.error("read", &error))?;
         content.map(|content| self.parse(&content, key.as_ref())).transpose()
     }
 
-    /// Replaces the credentials, durably. Blocks for a disk sync.
-    ///
-    /// # Errors
-    /// When the file cannot be written; the old credentials stay valid then.
+    /// Replaces the credentials, durably. Blocks for a disk sync. Fails when the file cannot be written; the old credentials
+    /// stay valid then.
     pub fn save(&self, credentials: &Credentials) -> Result<(), IdentityError> {
         let storage = self.storage();
         self.write(credentials, &storage)
     }
 
     /// Deletes the credentials durably, after which this machine is no longer a node.
-    ///
-    /// # Errors
-    /// When the file cannot be removed.
     pub fn remove(&self) -> Result<(), IdentityError> {
         files::remove(&self.file).map_err(|error| self.error("written", &error))
     }

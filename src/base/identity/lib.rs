@@ -54,7 +54,6 @@ impl fmt::Display for NodeIdentity {
 }
 
 /// Returns the name of a node role as written in certificates, which is the same as in Docker Swarm.
-#[must_use]
 pub const fn role_name(role: Role) -> &'static str {
     match role {
         Role::Worker => "swarm-worker",
@@ -80,7 +79,6 @@ pub enum IdentityError {
     /// Certificate, key and root do not fit together.
     #[error("certificate, key and root certificate do not belong together: {0}")]
     Mismatch(String),
-    /// The certificate has expired, by the clock of this machine.
     #[error(
         "the certificate of this node expired at {}, and the clock of this machine says {}: is \
          that right? Compare `date` with another machine's; once a wrong clock is corrected, the \

@@ -20,7 +20,6 @@ pub enum RpcCallerRequirement {
 
 impl RpcCallerRequirement {
     /// The lowest role that a caller's certificate must have; `None` if no certificate is needed.
-    #[must_use]
     pub const fn role(self) -> Option<Role> {
         match self {
             Self::Anyone => None,
@@ -61,7 +60,6 @@ pub const PERMITTED: &[(&str, RpcCallerRequirement)] = &[
 ];
 
 /// The callers that the RPC with a path accepts; `None` if no such RPC exists.
-#[must_use]
 pub fn permitted(path: &str) -> Option<RpcCallerRequirement> {
     PERMITTED.iter().find(|(known, _)| *known == path).map(|(_, requirement)| *requirement)
 }

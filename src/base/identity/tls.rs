@@ -38,9 +38,6 @@ pub type ClientTls = Arc<ClientConfig>;
 pub type ServerTls = Arc<ServerConfig>;
 
 /// [`MANAGER_NAME`] as a rustls server name.
-///
-/// # Errors
-/// Never, as the constant is a valid name.
 pub fn manager_name() -> Result<ServerName<'static>, IdentityError> {
     ServerName::try_from(MANAGER_NAME)
         .map_err(|error| IdentityError::Certificate(error.to_string()))
@@ -104,30 +101,22 @@ impl Identity {
     }
 
     /// Returns the digest of the root CA certificates that the node trusts.
-    ///
-    /// # Errors
-    /// Never, as the roots were parsed before.
     pub fn trust_digest(&self) -> Result<[u8; 32], IdentityError> {
         super::authority::trust_digest(&self.root_pem)
     }
 
     /// The roots that the node trusts, DER.
-    #[must_use]
     pub fn roots(&self) -> Vec<CertificateDer<'static>> {
         Self::roots_of(&self.root_pem).unwrap_or_default()
     }
 
     /// The root certificates of a PEM text, DER.
-    ///
-    /// # Errors
-    /// When the text has no certificate.
     pub fn roots_of(pem: &str) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
         super::authority::certificates(pem)
     }
 
     /// Whether a peer's certificate, with the rest of the chain that the peer sent, still leads to
     /// a root that the node trusts. The certificate may have expired.
-    #[must_use]
     pub fn trusts_chain(&self, chain: &[CertificateDer<'_>], now: Timestamp) -> bool {
         let Some((leaf, rest)) = chain.split_first() else { return false };
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_nanos(now.0));
@@ -149,13 +138,11 @@ pub struct TlsIdentityHandle {
 
 impl TlsIdentityHandle {
     /// Creates the shared handle with an initial identity.
-    #[must_use]
     pub fn new(identity: Identity) -> Self {
         Self { current: Arc::new(watch::Sender::new(Arc::new(identity))) }
     }
 
     /// Returns the node's current certificate and TLS configuration.
-    #[must_use]
     pub fn current(&self) -> Arc<Identity> {
         Arc::clone(&self.current.borrow())
     }
@@ -167,7 +154,6 @@ impl TlsIdentityHandle {
 
     /// Returns a watch receiver that is notified whenever the node's certificate is replaced, which includes every change
     /// of the node's role.
-    #[must_use]
     pub fn watch(&self) -> watch::Receiver<Arc<Identity>> {
         self.current.subscribe()
     }
@@ -187,9 +173,6 @@ impl fmt::Debug for BootstrapClientTlsConfig {
 }
 
 /// A configuration that trusts a root certificate and sends no client certificate.
-///
-/// # Errors
-/// When the root cannot be read.
 pub fn pinned(
     root_pem: &str,
     clock: &Arc<dyn Clock>,
@@ -205,9 +188,6 @@ pub fn pinned(
 /// A configuration that trusts any server. Only for fetching the root certificate, which is then
 /// checked against the digest in the join token; no secret and no other request may be sent over
 /// such a connection.
-///
-/// # Errors
-/// When TLS 1.3 is not available.
 pub fn unverified(clock: &Arc<dyn Clock>) -> Result<BootstrapClientTlsConfig, IdentityError> {
     let client = ClientConfig::builder_with_details(Arc::new(tls_provider()), time(clock))
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -234,7 +214,6 @@ const fn is_validity_period_error(wrong: &CertificateError) -> bool {
 }
 
 /// Explains a failed handshake to users.
-#[must_use]
 pub fn explain_handshake_error(error: &std::io::Error) -> String {
     let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {
         return match error.kind() {

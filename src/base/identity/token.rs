@@ -37,7 +37,6 @@ impl std::fmt::Debug for JoinTokenParts {
 
 impl JoinTokenParts {
     /// Returns the root certificate's digest as it is written in the join token.
-    #[must_use]
     pub fn fingerprint(&self) -> String {
         encode(&self.digest, DIGEST_LEN)
     }
@@ -82,17 +81,11 @@ pub enum TokenError {
 }
 
 /// Returns the cluster's current join token for a role (manager or worker).
-///
-/// # Errors
-/// When the cluster's root certificate is damaged.
 pub fn make(cluster: &Cluster, role: Role) -> Result<String, TokenError> {
     with_secret(cluster, secret(cluster, role))
 }
 
 /// Returns the token with which a host joins as an imported node.
-///
-/// # Errors
-/// When the cluster's root certificate is damaged.
 pub fn make_for_node(cluster: &Cluster, node: &Node) -> Result<String, TokenError> {
     Ok(format!("{}-{}", with_secret(cluster, node_secret(cluster, node))?, node.id))
 }
@@ -103,9 +96,6 @@ fn with_secret(cluster: &Cluster, secret: [u8; 16]) -> Result<String, TokenError
 }
 
 /// Splits a token into digest and secret.
-///
-/// # Errors
-/// [`TokenError::Malformed`].
 pub fn parse(text: &str) -> Result<JoinTokenParts, TokenError> {
     let (digest, secret) = text
         .trim()
@@ -122,9 +112,6 @@ pub fn parse(text: &str) -> Result<JoinTokenParts, TokenError> {
 }
 
 /// Verifies a join token, and returns the role (manager or worker) that it grants.
-///
-/// # Errors
-/// When the token is malformed or is no current token of the cluster.
 pub fn verify(cluster: &Cluster, text: &str) -> Result<Role, TokenError> {
     let token = parse(text)?;
     check_digest(&token, &cluster.authority.root_pem)?;
@@ -138,9 +125,6 @@ pub fn verify(cluster: &Cluster, text: &str) -> Result<Role, TokenError> {
 }
 
 /// Verifies the token of an imported node.
-///
-/// # Errors
-/// When the token was not made for this record of the node, or a host has connected as the node.
 pub fn verify_for_node(
     cluster: &Cluster,
     token: &JoinTokenParts,
@@ -153,9 +137,6 @@ pub fn verify_for_node(
 
 /// Checks that a PEM text holds only the root certificate whose digest is in the join token. Further certificates are
 /// refused, because the joining node would trust every certificate in the text.
-///
-/// # Errors
-/// [`TokenError::OtherCluster`] when the digest of the text's certificates differs from the one in the token.
 pub fn check_digest(token: &JoinTokenParts, root_pem: &str) -> Result<(), TokenError> {
     let digest = digest_of(root_pem)?;
     if digest == token.digest {

@@ -119,10 +119,6 @@ impl fmt::Debug for ServerConfig {
 
 /// Serves gRPC on the cluster management port until the future is dropped, which closes the port and all connections. TLS
 /// handshakes run as async tasks in the cancellation scope `scope`.
-///
-/// # Errors
-/// When no threads can be started, or the server ends by itself, which does not happen while the
-/// listeners work.
 pub async fn serve(
     listeners: Vec<TcpListener>,
     server_config: ServerConfig,

@@ -66,7 +66,6 @@ fn next_page(headers: &HeaderMap) -> Option<String> {
 
 /// Creates a builder for an ACME account. The CA's TLS certificate must chain to a root in this machine's trust store, or
 /// to one in the file `root`.
-#[must_use]
 pub fn acme_account(env: &Env, root: Option<&'static str>) -> AccountBuilder {
     Account::builder_with_http(Box::new(AcmeHttpClient::new(env, root)))
 }
@@ -104,7 +103,6 @@ pub async fn acme_open_order(
 }
 
 /// Returns the ARI identifier of the first certificate in a chain (RFC 9773); `None` if it has none.
-#[must_use]
 pub fn acme_identifier(chain: &[u8]) -> Option<CertificateIdentifier<'static>> {
     let certificate = CertificateDer::from_pem_slice(chain).ok()?;
     CertificateIdentifier::try_from(&certificate).ok().map(CertificateIdentifier::into_owned)

@@ -49,17 +49,11 @@ impl From<String> for DeliveryError {
 }
 
 /// Like [`attempt_delivery`], for a caller that does not retry.
-///
-/// # Errors
-/// Returns the message of the error.
 pub async fn deliver_alert(env: &Env, address: &str, payload: &AlertPayload) -> Result<(), String> {
     attempt_delivery(env, address, payload).await.map_err(|error| error.message)
 }
 
 /// Makes one attempt to deliver a message or a heartbeat.
-///
-/// # Errors
-/// When the receiver does not accept it.
 pub async fn attempt_delivery(
     env: &Env,
     address: &str,

@@ -37,9 +37,6 @@ pub struct AuthenticatedPeer {
 
 /// Returns the identity of the node that sent a request. It is always present for calls that only cluster members may
 /// make.
-///
-/// # Errors
-/// `Unauthenticated` when the connection has no certificate.
 pub fn peer<T>(request: &tonic::Request<T>) -> Result<NodeIdentity, Status> {
     request
         .extensions()

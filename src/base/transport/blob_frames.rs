@@ -22,9 +22,6 @@ impl From<TunnelError> for BlobStoreError {
 }
 
 /// Sends a message of a blob transfer.
-///
-/// # Errors
-/// Fails if the other side has closed the tunnel.
 pub async fn send_blob_frame(to: &TunnelSender, frame: Frame) -> Result<(), BlobStoreError> {
     Ok(to.send(BlobFrame { kind: Some(frame) }.encode_to_vec().into()).await?)
 }
@@ -44,9 +41,6 @@ pub async fn send_blob_response<T: serde::Serialize>(
 }
 
 /// Receives the next message of a blob transfer.
-///
-/// # Errors
-/// Fails with the error that the other side has sent, or if the tunnel ends or is silent for `timeout`.
 pub async fn receive_blob_frame(
     env: &Env,
     from: &mut TunnelReceiver,

@@ -72,13 +72,11 @@ pub struct ManagerAddressOverride {
 
 impl ManagerAddressOverride {
     /// Returns the manager's address as recorded in the cluster state.
-    #[must_use]
     pub const fn known(&self) -> SocketAddr {
         self.known
     }
 
     /// Returns the address that is dialled instead of the manager's address recorded in the cluster state.
-    #[must_use]
     pub const fn real(&self) -> SocketAddr {
         self.real
     }
@@ -111,7 +109,6 @@ impl fmt::Debug for ManagerChannelPool {
 impl ManagerChannelPool {
     /// Creates a pool of gRPC channels that authenticates with the node's current TLS certificate. The pool's async tasks
     /// run in the cancellation scope `scope`.
-    #[must_use]
     pub fn new(identity: TlsIdentityHandle, env: Env, scope: AsyncTaskScope) -> Self {
         let entries = Mutex::new(BTreeMap::new());
         let pool = ChannelPoolState {
@@ -130,7 +127,6 @@ impl ManagerChannelPool {
     }
 
     /// Dials `real` instead of a manager's known address, until the returned override is dropped.
-    #[must_use]
     pub fn override_address(&self, known: SocketAddr, real: SocketAddr) -> ManagerAddressOverride {
         let mut overrides = self.pool.overrides.lock().unwrap_or_else(PoisonError::into_inner);
         overrides.insert(known, real);
@@ -139,13 +135,10 @@ impl ManagerChannelPool {
 
     /// Returns the gRPC channel for ordinary calls to a manager. Call this for each request, so that the channel uses the
     /// node's current TLS certificate. Set [`super::MAX_GRPC_MESSAGE_BYTES`] on the client, and a deadline on every call.
-    #[must_use]
     pub fn channel(&self, addr: SocketAddr) -> Channel {
         self.channel_for(addr, TrafficClass::Control)
     }
 
-    /// The channel to a manager for a given traffic class.
-    #[must_use]
     pub fn channel_for(&self, addr: SocketAddr, channel_for: TrafficClass) -> Channel {
         let identity = self.pool.identity.current();
         self.with_entry(addr, channel_for, |entry| match &entry.channel {
@@ -160,9 +153,6 @@ impl ManagerChannelPool {
 
     /// Connects to an address and returns the identity of the manager that listens there, from its
     /// certificate.
-    ///
-    /// # Errors
-    /// When nothing listens there, or the peer is not a manager of this cluster.
     pub async fn identify(&self, addr: SocketAddr) -> Result<NodeIdentity, LinkError> {
         let failed = |reason: String| LinkError::Unreachable { addr, reason };
         let config = Arc::clone(&self.pool.identity.current().client);
@@ -177,7 +167,6 @@ impl ManagerChannelPool {
 
     /// Returns a watch channel with the state of a connection to a manager, which changes as soon as the manager closes
     /// the connection. This method does not open a connection; [`Self::ensure_connected`] does.
-    #[must_use]
     pub fn connection(
         &self,
         addr: SocketAddr,
@@ -187,9 +176,6 @@ impl ManagerChannelPool {
     }
 
     /// Makes sure that the connection for a traffic class is open, by sending a small request.
-    ///
-    /// # Errors
-    /// When the connection cannot be made.
     pub async fn ensure_connected(
         &self,
         addr: SocketAddr,
@@ -220,7 +206,6 @@ impl ManagerChannelPool {
     }
 
     /// Converts the status of a failed call to a [`LinkError`].
-    #[must_use]
     pub fn link_error(
         &self,
         addr: SocketAddr,

@@ -67,28 +67,22 @@ pub struct TunnelListener {
 
 impl DirectTunnelConnector {
     /// Creates a connector for the node with this identity; `scope` owns the tunnels' async tasks.
-    #[must_use]
     pub const fn new(identity: TlsIdentityHandle, env: Env, scope: AsyncTaskScope) -> Self {
         Self { identity, env, scope }
     }
 
     /// The node's certificates and private key, for another process of this node.
-    #[must_use]
     pub fn identity_pem(&self) -> Sensitive {
         self.identity.current().pem.clone()
     }
 
     /// Creates a connector from the result of [`Self::identity_pem`].
-    #[must_use]
     pub fn from_pem(pem: &str, env: Env, scope: AsyncTaskScope) -> Option<Self> {
         let identity = Credentials::from_file(pem)?.identity(&env.clock).ok()?;
         Some(Self::new(TlsIdentityHandle::new(identity), env, scope))
     }
 
     /// Opens a listener on an address of this node.
-    ///
-    /// # Errors
-    /// When the address is not one of this machine.
     pub async fn listen(&self, addr: IpAddr) -> io::Result<TunnelListener> {
         let listener = match TcpListener::bind((addr, DEFAULT_PORT)).await {
             Ok(listener) => listener,
@@ -98,17 +92,11 @@ impl DirectTunnelConnector {
     }
 
     /// Opens a listener on a given port of this node.
-    ///
-    /// # Errors
-    /// When the address is not one of this machine, or is in use.
     pub async fn listen_at(&self, addr: SocketAddr) -> io::Result<TunnelListener> {
         Ok(TunnelListener { connector: self.clone(), listener: TcpListener::bind(addr).await? })
     }
 
     /// Connects to the listener that another node has opened.
-    ///
-    /// # Errors
-    /// When the connection fails, or the peer is not the expected node.
     pub async fn connect(&self, addr: SocketAddr, node: NodeId) -> io::Result<Tunnel> {
         let clock = &self.env.clock;
         let tcp = clock.timeout(CONNECT_TIMEOUT, connect_tcp(addr)).await;
@@ -141,18 +129,11 @@ impl DirectTunnelConnector {
 }
 
 impl TunnelListener {
-    /// The listener's port.
-    ///
-    /// # Errors
-    /// Never, as the port is open.
     pub fn port(&self) -> io::Result<u16> {
         self.listener.local_addr().map(|addr| addr.port())
     }
 
     /// Waits a few seconds for a node to connect, and then closes the listener.
-    ///
-    /// # Errors
-    /// When the node does not connect in time.
     pub async fn accept_from(self, node: NodeId) -> io::Result<Tunnel> {
         let accepted =
             self.connector.env.clock.timeout(ACCEPT_TIMEOUT, self.accept(|_| Some(node))).await;
@@ -161,9 +142,6 @@ impl TunnelListener {
 
     /// Waits for the next node to connect. `expected` returns the node that may connect from an address; other addresses
     /// get no TLS handshake.
-    ///
-    /// # Errors
-    /// When the listener fails.
     pub async fn accept(
         &self,
         expected: impl Fn(IpAddr) -> Option<NodeId>,

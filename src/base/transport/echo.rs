@@ -19,7 +19,6 @@ pub struct EchoTimer {
 
 impl EchoTimer {
     /// Starts the timer when a message has arrived.
-    #[must_use]
     pub const fn new(now: Instant) -> Self {
         Self { received_at: now, deadline: None }
     }
@@ -35,7 +34,6 @@ impl EchoTimer {
     }
 
     /// The time at which the manager counts as hanging unless a message arrives.
-    #[must_use]
     pub const fn deadline(&self) -> Option<Instant> {
         self.deadline
     }

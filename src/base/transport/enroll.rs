@@ -137,9 +137,6 @@ fn ports(failed: &[(SocketAddr, String)]) -> u16 {
 }
 
 /// Resolves a manager's address, given as `host`, `host:port` or `address:port`.
-///
-/// # Errors
-/// When the text is malformed or the name is unknown.
 pub async fn resolve(text: &str) -> Result<Vec<SocketAddr>, EnrollError> {
     let failed = |reason: String| EnrollError::Address { text: text.to_owned(), reason };
     if let Ok(addr) = text.parse::<SocketAddr>() {
@@ -162,10 +159,8 @@ pub async fn resolve(text: &str) -> Result<Vec<SocketAddr>, EnrollError> {
     }
 }
 
-/// Joins a cluster: asks its managers for a certificate.
-///
-/// # Errors
-/// [`EnrollError`], whose text says what to do. Nothing is written to the disk in any case.
+/// Joins a cluster: asks its managers for a certificate. Fails with [`EnrollError`], whose text says what to do. Nothing is
+/// written to the disk in any case.
 pub async fn enroll(
     env: &Env,
     enrollment: &EnrollRequest,

@@ -40,7 +40,6 @@ pub struct GrpcManagerLink {
 impl GrpcManagerLink {
     /// Creates the agent's gRPC connection to the managers from a channel pool; `scope` owns the async tasks of its
     /// sessions.
-    #[must_use]
     pub const fn new(channels: ManagerChannelPool, env: Env, scope: AsyncTaskScope) -> Self {
         Self { channels, env, scope }
     }
@@ -100,7 +99,6 @@ async fn forward(
 }
 
 impl GrpcManagerLink {
-    /// Opens a tunnel to a manager with the given RPC.
     async fn open_tunnel<F>(
         &self,
         addr: SocketAddr,

@@ -76,9 +76,6 @@ impl fmt::Debug for HttpResponse {
 
 impl HttpResponse {
     /// Returns the next chunk of the body; `None` at its end.
-    ///
-    /// # Errors
-    /// When the connection breaks before the end.
     pub async fn next(&mut self) -> Result<Option<Bytes>, String> {
         loop {
             let frame = drive_with_connection(&mut self.connection, self.body.frame()).await;
@@ -96,9 +93,6 @@ impl HttpResponse {
 }
 
 /// Sends a request to the server in its URL.
-///
-/// # Errors
-/// When there is no response; the message is written for users.
 pub async fn send_request(env: &Env, request: Request<Bytes>) -> Result<HttpResponse, String> {
     send_with_roots(env, request, TrustedRoots::SYSTEM).await
 }
@@ -148,9 +142,6 @@ async fn start_tls(
 const MAX_BUFFERED_RESPONSE_BYTES: usize = 1 << 20;
 
 /// Sends a request to an OIDC identity provider and returns its complete response.
-///
-/// # Errors
-/// When there is no response in time; the message is written for users.
 pub async fn fetch_from_identity_provider(
     env: &Env,
     request: Request<Bytes>,
@@ -160,9 +151,6 @@ pub async fn fetch_from_identity_provider(
 }
 
 /// Sends a request to an admission webhook and returns its complete response.
-///
-/// # Errors
-/// When there is no response within the webhook's timeout, or the response is too large; the message is written for users.
 pub async fn fetch_from_admission_webhook(
     env: &Env,
     webhook: &AdmissionWebhook,

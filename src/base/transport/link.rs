@@ -28,28 +28,16 @@ pub struct AgentSessionStreams {
 pub trait ManagerLink: Send + Sync + Debug {
     /// Connects to a manager and opens a session, without waiting for the manager's first message
     /// (a refusal comes as the first item of `incoming`). Has a deadline of its own.
-    ///
-    /// # Errors
-    /// When the manager cannot be reached or is not one of this cluster.
     async fn open(&self, addr: SocketAddr) -> Result<AgentSessionStreams, LinkError>;
 
     /// Opens a stream of log output to a manager; dropping the sender closes the stream.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     async fn publish_logs(&self, addr: SocketAddr) -> Result<mpsc::Sender<LogMessage>, LinkError>;
 
     /// Opens the tunnel (a bidirectional stream) that a manager has asked this node to open. The first frame that is sent
     /// identifies the manager's request.
-    ///
-    /// # Errors
-    /// As [`Self::open`], or when the manager is no longer waiting.
     async fn accept_tunnel(&self, addr: SocketAddr, first: LineFrame) -> Result<Tunnel, LinkError>;
 
     /// Opens a tunnel on which a manager provides a cluster image. The first frame names the image.
-    ///
-    /// # Errors
-    /// As [`Self::open`].
     async fn fetch_image(&self, addr: SocketAddr, _first: LineFrame) -> Result<Tunnel, LinkError> {
         Err(LinkError::Unreachable { addr, reason: "this link carries no images".to_owned() })
     }

@@ -48,7 +48,6 @@ impl std::fmt::Debug for RemoteApiConnection {
 
 impl RemoteApiConnection {
     /// Returns a token that closes the connection when it is cancelled, and that is cancelled when the connection ends.
-    #[must_use]
     pub fn token(&self) -> CancellationToken {
         self.slot.token().clone()
     }

@@ -39,7 +39,6 @@ pub enum CertificateRenewalError {
     /// expired.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The node has no manager address.
     #[error("cannot renew this node's certificate: the node has no manager address")]
     NoManager,
 }

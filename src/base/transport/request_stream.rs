@@ -41,7 +41,6 @@ pub trait StreamingRpcClient: Send + Sync {
     /// The type of responses.
     type Reply: Send + 'static;
 
-    /// Opens a stream of requests.
     async fn open(
         &self,
         requests: RequestQueue<Self::Request>,
@@ -79,9 +78,6 @@ impl<W: StreamingRpcClient> RequestStream<W> {
     }
 
     /// Sends a request and waits for the response. The caller sets the timeout.
-    ///
-    /// # Errors
-    /// When the other side returns an error or is unreachable.
     pub async fn send(&mut self, request: W::Request) -> Result<W::Reply, Status> {
         // The stream is put back only with the response: if the caller stops waiting, the stream is dropped.
         if let Some(mut open) = self.stream.take()

@@ -48,9 +48,6 @@ pub enum HttpProbeError {
 }
 
 /// Sends one HTTP/1.1 request without a body over a new connection, and checks the response's status.
-///
-/// # Errors
-/// Fails unless the status is from 200 to 399.
 pub async fn http_probe(
     stream: impl ByteStream,
     request: http::request::Builder,
@@ -71,9 +68,6 @@ pub async fn http_probe(
 }
 
 /// Performs a TLS handshake with a task. Any certificate is accepted, because the address belongs to the task.
-///
-/// # Errors
-/// When the task supports neither TLS 1.2 nor 1.3.
 pub async fn connect_tls_unverified(stream: TcpStream) -> Result<impl ByteStream, String> {
     let mut config = task_tls_config().map_err(|error| error.to_string())?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
@@ -84,9 +78,6 @@ pub async fn connect_tls_unverified(stream: TcpStream) -> Result<impl ByteStream
 }
 
 /// Runs a gRPC health check for one service of a program, or for the whole server if the name is empty.
-///
-/// # Errors
-/// When the service is not serving, or the check fails.
 pub async fn grpc_health(stream: TcpStream, service: &str) -> Result<(), String> {
     let channel = single_use_channel(stream)
         .await

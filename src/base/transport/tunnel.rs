@@ -73,25 +73,16 @@ impl fmt::Debug for TunnelReceiver {
 
 impl TunnelSender {
     /// Sends a message; waits while the other side is slow.
-    ///
-    /// # Errors
-    /// When the other side has closed the tunnel.
     pub async fn send(&self, data: Bytes) -> Result<(), TunnelError> {
         self.frame(LineFrame { data, ..LineFrame::default() }).await
     }
 
     /// Sends the tunnel's final frame, which cleanly closes the sending direction.
-    ///
-    /// # Errors
-    /// When the other side has closed the tunnel.
     pub async fn end(&self) -> Result<(), TunnelError> {
         self.frame(LineFrame { end: true, ..LineFrame::default() }).await
     }
 
     /// Closes the tunnel's sending direction with an error message that is meant for users.
-    ///
-    /// # Errors
-    /// When the other side has closed the tunnel.
     pub async fn fail(&self, error: String) -> Result<(), TunnelError> {
         self.frame(LineFrame { error, ..LineFrame::default() }).await
     }
@@ -104,9 +95,6 @@ impl TunnelSender {
 
 impl TunnelReceiver {
     /// Receives the next message; `None` after the other side's final frame.
-    ///
-    /// # Errors
-    /// When the other side sends an error, or the connection breaks.
     pub async fn next(&mut self) -> Result<Option<Bytes>, TunnelError> {
         match self.0.next().await {
             Some(Ok(frame)) if !frame.error.is_empty() => Err(TunnelError::Refused(frame.error)),
@@ -122,7 +110,6 @@ impl TunnelReceiver {
 
 impl Tunnel {
     /// Creates a tunnel that sends frames to a queue and receives them from a stream.
-    #[must_use]
     pub fn new(to: mpsc::Sender<LineFrame>, from: TunnelFrames) -> Self {
         Self { to: TunnelSender(to), from: TunnelReceiver(from) }
     }
@@ -133,9 +120,6 @@ impl Tunnel {
     }
 
     /// Copies data between the tunnel and a byte stream until both directions have ended.
-    ///
-    /// # Errors
-    /// When the tunnel or the stream fails.
     pub async fn join<S>(self, stream: S) -> Result<(), TunnelError>
     where
         S: AsyncRead + AsyncWrite + Send,

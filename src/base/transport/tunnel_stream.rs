@@ -29,7 +29,6 @@ pub struct TunnelStream {
 impl TunnelStream {
     /// Wraps a tunnel in a byte stream. An async task relays data between the two until either ends or the given
     /// cancellation scope is cancelled.
-    #[must_use]
     pub fn over(tunnel: Tunnel, scope: &AsyncTaskScope) -> Self {
         let (pipe, far) = tokio::io::duplex(BUFFER_BYTES);
         let complete = Arc::new(OnceLock::new());

@@ -89,9 +89,6 @@ pub fn encode_unlock_key(autolock: &Autolock) -> Bytes {
 }
 
 /// Decodes the cluster's autolock setting from the fields of a protobuf message.
-///
-/// # Errors
-/// When the key is neither empty nor 32 bytes long.
 pub fn autolock(generation: u64, key: &[u8]) -> Result<Autolock, DecodeError> {
     let named = (!key.is_empty()).then(|| UnlockKey::from_slice(key));
     let wrong_length =

@@ -138,9 +138,6 @@ fn endpoint(text: &str) -> Result<String, String> {
 
 impl ContextCommand {
     /// Reads or changes the stored contexts, without a request to a daemon.
-    ///
-    /// # Errors
-    /// Fails if a context does not exist, already exists or is in use, or if the contexts file cannot be read or written.
     pub(crate) fn run(
         self,
         out: &mut OutputStreams,

@@ -32,9 +32,6 @@ pub enum CompletionOrManPagesCommand {
 impl CompletionOrManPagesCommand {
     /// Runs `swarm completion` or `swarm man-pages` and returns the text to print: the completion script, or the location
     /// of the man pages. `daemon` is the clap definition of `swarm daemon`, or `None` in a build without the daemon.
-    ///
-    /// # Errors
-    /// Fails if the man pages cannot be written.
     pub fn text(self, daemon: Option<clap::Command>) -> anyhow::Result<String> {
         let mut program = Cli::command().mut_subcommand("daemon", |own| daemon.unwrap_or(own));
         match self {

@@ -85,9 +85,6 @@ impl TasksLeftOnDrainingNode {
 impl DrainFlags {
     /// Moves the volumes off a node that is about to be drained, or asks the user to confirm that the services using them
     /// will stop.
-    ///
-    /// # Errors
-    /// Fails if a volume cannot be moved or the user declines.
     pub(crate) async fn prepare(&self, ctx: &mut CommandContext, node: &str) -> anyhow::Result<()> {
         let id = super::node::resolve(&ctx.client, node).await?;
         match &self.move_volumes {
@@ -107,9 +104,6 @@ impl DrainFlags {
     }
 
     /// Waits until no task runs on the node that is being drained.
-    ///
-    /// # Errors
-    /// Fails on timeout, if the remaining tasks can never leave the node, or if someone ends the drain.
     pub(crate) async fn until_empty(
         &self,
         ctx: &mut CommandContext,

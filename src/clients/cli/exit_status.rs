@@ -21,7 +21,6 @@ pub(super) fn of_command(outcome: anyhow::Result<()>, out: OutputStreams) -> u8 
 }
 
 /// Prints a command's output text, or its error if the command failed, and returns the exit code of the program.
-#[must_use]
 pub fn report(outcome: anyhow::Result<String>) -> u8 {
     match outcome.and_then(|text| Ok(OutputStreams::system().line(text)?)) {
         Ok(()) => 0,

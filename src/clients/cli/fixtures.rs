@@ -38,7 +38,6 @@ pub struct CommandParts {
 
 impl CommandParts {
     /// Returns `None` if the parser refuses the arguments.
-    #[must_use]
     pub fn parse(arguments: &[OsString]) -> Option<Self> {
         let (program, all) = (Cli::command(), crate::matches(arguments).ok()?);
         let (mut command, mut matches, mut names) = (&program, &all, Vec::new());

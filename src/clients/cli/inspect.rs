@@ -19,10 +19,8 @@ pub(crate) struct InspectResults {
 }
 
 impl InspectResults {
-    /// Records the daemon's response to the inspect request for one object name.
-    ///
-    /// # Errors
-    /// Fails if the daemon is unreachable, since requests for other names would fail as well.
+    /// Records the daemon's response to the inspect request for one object name. Fails if the daemon is unreachable, since
+    /// requests for other names would fail as well.
     pub(crate) fn add(&mut self, response: anyhow::Result<Bytes>) -> anyhow::Result<()> {
         match response {
             Ok(raw) => self.objects.push(String::from_utf8_lossy(&raw).trim().to_owned()),
@@ -33,9 +31,6 @@ impl InspectResults {
     }
 
     /// Prints the objects as a JSON array (on one line for the format `json`), or one line per object with a template.
-    ///
-    /// # Errors
-    /// Fails if the template is invalid or the output is closed.
     pub(crate) fn print(
         &self,
         out: &mut OutputStreams,
@@ -57,18 +52,12 @@ impl InspectResults {
     }
 
     /// Returns an error if any of the inspected objects does not exist.
-    ///
-    /// # Errors
-    /// Returns the daemon's errors for all missing objects.
     pub(crate) fn end(&self) -> anyhow::Result<()> {
         super::combine_failures(&self.failures)
     }
 }
 
 /// Formats the JSON text of a single object: unchanged for the format `json`, otherwise with the template.
-///
-/// # Errors
-/// Fails if the template is invalid.
 pub(crate) fn format_one(format: &str, object: &str) -> anyhow::Result<String> {
     if format == "json" {
         return Ok(object.to_owned());

@@ -129,11 +129,8 @@ pub enum ProgramMode {
 #[derive(Debug)]
 pub struct ParsedCommand(Cli);
 
-/// Parses the program's arguments, the first of which is the program name.
-///
-/// # Errors
-/// Fails on a usage error. Also returns an error for `--help` and `--version`, which clap prints before exiting with
-/// status 0.
+/// Parses the program's arguments, the first of which is the program name. Fails on a usage error. Also returns an error for
+/// `--help` and `--version`, which clap prints before exiting with status 0.
 pub fn parse(mut arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
     if arguments.len() == 3 && arguments[1] == "help" && arguments[2] == "daemon" {
         arguments.splice(1.., ["daemon".into(), "--help".into()]);
@@ -181,7 +178,6 @@ fn matches(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
 }
 
 /// Runs a command and returns the exit code of the program.
-#[must_use]
 pub fn run(command: ParsedCommand) -> u8 {
     let [out, errors] =
         [(); 2].map(|()| OutputStreams::system().with_reader(command.0.reader.clone()));

@@ -138,9 +138,6 @@ impl ServiceAndNodeNameCache {
 }
 
 /// Prints tasks grouped by slot, newest first.
-///
-/// # Errors
-/// Fails if names cannot be looked up, the template is invalid or the output is closed.
 pub(crate) async fn print(
     ctx: &mut CommandContext,
     mut tasks: Vec<reply::ApiTask>,

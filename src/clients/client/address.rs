@@ -51,9 +51,6 @@ impl Address {
     /// Parses a daemon address (`unix://`, `ssh://` or `tcp://`). A `tcp://` address uses the TLS files in
     /// `tls_directory`, or else the TLS files of Docker's client. It also uses the API token from the environment, if one
     /// is set.
-    ///
-    /// # Errors
-    /// Fails if the address is invalid or a TLS file cannot be read.
     pub(crate) fn resolve(
         text: &str,
         tls_directory: Option<&Path>,
@@ -68,9 +65,6 @@ impl Address {
     }
 
     /// Checks the syntax of an address of any kind, without reading TLS files.
-    ///
-    /// # Errors
-    /// Fails if the address is invalid.
     pub fn validate(text: &str) -> anyhow::Result<()> {
         if text.starts_with(TCP_SCHEME) {
             return ManagerAddress::parse_list(text).map(drop);

@@ -22,18 +22,12 @@ use super::os;
 const CREDENTIAL_HELPER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the `X-Registry-Auth` header for an image, or `None` if the caller has no credentials.
-///
-/// # Errors
-/// Fails if Docker's config cannot be read or the credential helper fails.
 pub(crate) async fn header(image: &str) -> anyhow::Result<Option<String>> {
     let found = credentials(registry::registry_of(image)).await?;
     Ok(found.map(|found| RegistryAuth::of(&found).expose().to_owned()))
 }
 
 /// Returns the `X-Registry-Auth` header for all images of a service.
-///
-/// # Errors
-/// Fails if Docker's config cannot be read or the credential helper fails.
 pub async fn header_of_service(spec: &ServiceSpec) -> anyhow::Result<Option<String>> {
     let template = &spec.task_template;
     let registries: BTreeSet<&str> =
@@ -47,9 +41,6 @@ pub async fn header_of_service(spec: &ServiceSpec) -> anyhow::Result<Option<Stri
 }
 
 /// Returns the caller's credentials for a registry, if there are any.
-///
-/// # Errors
-/// Fails if Docker's config cannot be read or the credential helper fails.
 pub async fn credentials(registry: &str) -> anyhow::Result<Option<Value>> {
     let Some(path) = config_path() else { return Ok(None) };
     let text = match std::fs::read_to_string(&path) {

@@ -72,9 +72,6 @@ impl AwaitedVersion {
     }
 
     /// Fetches the current state of the service and its tasks.
-    ///
-    /// # Errors
-    /// Fails if the version was superseded, or the daemon is unreachable.
     pub async fn poll(&mut self, client: &Client) -> anyhow::Result<ObservedServiceState> {
         let snapshot = match follow::fetch_snapshot(client, &self.id, &mut self.clock).await {
             Err(error) if is_not_found(&error) => {

@@ -12,7 +12,6 @@ pub struct CallerRole(Arc<OnceLock<Option<AccessRole>>>);
 
 impl CallerRole {
     /// Returns `None` if the caller has no role or is not authenticated. Without a report, it counts as an admin.
-    #[must_use]
     pub fn get(&self) -> Option<AccessRole> {
         self.0.get().copied().unwrap_or(Some(AccessRole::Admin))
     }

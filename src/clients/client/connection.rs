@@ -319,9 +319,6 @@ async fn open_ssh(endpoint: &SshEndpoint, target: &SshTarget) -> anyhow::Result<
 const CLOSED_WITHOUT_RESPONSE: &str = "the daemon closed the connection without a response";
 
 /// Connects to a local Unix socket.
-///
-/// # Errors
-/// Fails if no process listens on the socket, or the user has no permission to open it.
 pub async fn connect(socket: &Path) -> Result<os::LocalStream, ConnectError> {
     os::connect_unix_socket(socket)
         .await

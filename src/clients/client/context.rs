@@ -31,9 +31,6 @@ pub struct DaemonSelection {
 
 impl DaemonSelection {
     /// Returns the selected daemon's address, or `None` for the default.
-    ///
-    /// # Errors
-    /// Fails if the address is invalid or the context does not exist.
     pub fn address(&self, store: &ContextStore) -> anyhow::Result<Option<Address>> {
         if let Some(host) = &self.host {
             return Address::resolve(host, None, &store.docker).map(Some);
@@ -118,10 +115,6 @@ impl StoredContexts {
         self.current.as_deref().or(self.docker_current.as_deref()).unwrap_or(DEFAULT_CONTEXT)
     }
 
-    /// Returns the stored context with this name.
-    ///
-    /// # Errors
-    /// Fails if the context does not exist.
     pub fn entry(&self, name: &str) -> anyhow::Result<&StoredContext> {
         let Some(entry) = self.contexts.get(name).or_else(|| self.docker_contexts.get(name)) else {
             bail!("context {name:?} does not exist; see `swarm context ls`");
@@ -161,10 +154,6 @@ impl ContextStore {
         Self { file: Some(file), docker, follows_docker: true }
     }
 
-    /// Returns the path of the contexts file.
-    ///
-    /// # Errors
-    /// Fails if the user has no home directory.
     pub fn file(&self) -> anyhow::Result<&Path> {
         self.file
             .as_deref()
@@ -172,18 +161,12 @@ impl ContextStore {
     }
 
     /// Returns the directory for the TLS files of an imported context.
-    ///
-    /// # Errors
-    /// Fails if the user has no home directory.
     pub fn tls_directory(&self, context: &str) -> anyhow::Result<PathBuf> {
         // The suffix keeps a name such as `..` in an edited file from selecting another directory.
         Ok(self.file()?.with_file_name("tls").join(format!("{}.d", context.replace('/', "_"))))
     }
 
     /// Removes the TLS files of an imported context, if it has any.
-    ///
-    /// # Errors
-    /// Fails if the files cannot be removed.
     pub fn remove_tls_files(&self, context: &str) -> anyhow::Result<()> {
         let directory = self.tls_directory(context)?;
         match std::fs::remove_dir_all(&directory) {
@@ -193,9 +176,6 @@ impl ContextStore {
     }
 
     /// Reads the stored contexts and those of Docker. A missing file counts as empty.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or parsed.
     pub fn read(&self) -> anyhow::Result<StoredContexts> {
         let mut known = self.read_file()?;
         for (name, entry) in &mut known.contexts {
@@ -227,9 +207,6 @@ impl ContextStore {
     }
 
     /// Changes the stored contexts atomically.
-    ///
-    /// # Errors
-    /// Fails if the change fails or the file cannot be written.
     pub fn change(
         &self,
         act: impl FnOnce(&mut StoredContexts) -> anyhow::Result<()>,

@@ -10,9 +10,6 @@ pub struct FilterArgs(BTreeMap<String, BTreeSet<String>>);
 
 impl FilterArgs {
     /// Parses the values of `--filter`; an empty value is ignored.
-    ///
-    /// # Errors
-    /// Fails if a value is not `key=value`.
     pub fn parse(given: &[String]) -> anyhow::Result<Self> {
         let mut filters = Self::default();
         for filter in given.iter().filter(|filter| !filter.is_empty()) {
@@ -41,7 +38,6 @@ impl FilterArgs {
         self.0.keys().map(String::as_str)
     }
 
-    /// Returns the values of a key.
     pub fn values(&self, key: &str) -> impl Iterator<Item = &str> {
         self.0.get(key).into_iter().flatten().map(String::as_str)
     }

@@ -168,9 +168,6 @@ pub fn describe_failure(
 }
 
 /// Waits until a service has converged in a version.
-///
-/// # Errors
-/// Fails if the version cannot converge or was superseded, or the daemon is unreachable.
 pub async fn wait_until_converged(
     client: &Client,
     mut version: AwaitedVersion,

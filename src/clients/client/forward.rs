@@ -16,9 +16,6 @@ use super::{Client, LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, RequestTimeout, os};
 impl Client {
     /// Sends a request with this client's credentials, and returns the response whatever its status. The body of the
     /// response is streamed, and a response with status 101 can be upgraded.
-    ///
-    /// # Errors
-    /// Fails if the daemon is unreachable or does not respond in time.
     pub async fn forward(
         &self,
         method: Method,

@@ -19,10 +19,8 @@ use swarm_domain::service::image::{
 pub use swarm_domain::service::image::{replace, tagged};
 use swarm_domain::validate::is_image;
 
-/// Pins the image in a spec to its tag's current digest. A digest that the user pinned is kept.
-///
-/// # Errors
-/// Fails if a warning cannot be printed. An unreachable registry is not an error.
+/// Pins the image in a spec to its tag's current digest. A digest that the user pinned is kept. Fails if a warning cannot be
+/// printed. An unreachable registry is not an error.
 pub async fn resolve(
     session: &mut ClientWithOutputObserver<'_>,
     spec: &mut ServiceSpec,
@@ -77,9 +75,6 @@ pub(crate) async fn resolve_mounted(client: &Client, specs: Vec<&mut ServiceSpec
 /// Resolves the image tags of several service specs to digests concurrently, each image once. Images that already have a
 /// digest are left unchanged. `given` maps images to registry credentials that take precedence over the user's stored
 /// credentials.
-///
-/// # Errors
-/// Fails if a warning cannot be printed.
 pub(crate) async fn resolve_all(
     session: &mut ClientWithOutputObserver<'_>,
     specs: Vec<&mut ServiceSpec>,

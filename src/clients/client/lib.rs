@@ -128,9 +128,6 @@ impl Client {
     }
 
     /// Whether the daemon responds within two seconds.
-    ///
-    /// # Errors
-    /// Fails if the user has no permission to open the daemon's socket.
     pub async fn ping(&self) -> anyhow::Result<bool> {
         let is_forbidden = |error: &anyhow::Error| {
             matches!(error.downcast_ref::<ConnectError>(), Some(ConnectError::Forbidden { .. }))

@@ -68,9 +68,6 @@ pub struct ClientWithOutputObserver<'a> {
 pub const SLOW_STEP: Duration = Duration::from_secs(5);
 
 /// Runs a step of a command, and calls `note` once if the step takes long, so that no command waits in silence.
-///
-/// # Errors
-/// Fails if the step fails or the note cannot be written.
 pub async fn note_if_slow<T>(
     step: impl Future<Output = anyhow::Result<T>>,
     note: impl FnOnce() -> io::Result<()>,

@@ -54,7 +54,6 @@ const MIN_SKIPPED_BYTES: u64 = 8 << 20;
 pub struct ImagePush {
     pub repository: ImageRepository,
     pub tag: Option<String>,
-    /// One image for each platform.
     pub platforms: Vec<SourceImage>,
 }
 
@@ -129,9 +128,6 @@ impl AvailableBlobs {
 
 /// Stores images in the cluster, and returns their references with digests, in the same order. All repositories must belong
 /// to the same stack, because the cluster shares blobs only within a stack.
-///
-/// # Errors
-/// Fails if an image cannot be read, the cluster refuses it, or the daemon stays unreachable.
 pub async fn push_images(
     session: &mut ClientWithOutputObserver<'_>,
     pushes: &[ImagePush],

@@ -23,7 +23,6 @@ pub struct SshConfig(String);
 
 impl SshConfig {
     /// Reads the configuration, without connecting. It is empty if `ssh` cannot be run.
-    #[must_use]
     pub fn read(target: &SshTarget) -> Self {
         let output = Command::new("ssh")
             .arg("-G")
@@ -34,7 +33,6 @@ impl SshConfig {
     }
 
     /// Returns the value of a keyword, which is written in lower case.
-    #[must_use]
     pub fn value(&self, keyword: &str) -> Option<&str> {
         self.0.lines().find_map(|line| line.strip_prefix(keyword)?.strip_prefix(' '))
     }
@@ -48,7 +46,6 @@ impl SshConfig {
 }
 
 /// Returns the arguments that set the timeouts of a connection to a host, and share it where that is possible.
-#[must_use]
 pub fn connection_options(target: &SshTarget, connect_timeout_seconds: u32) -> Vec<String> {
     let mut options = Vec::new();
     // OpenSSH for Windows before 8.5 waits for the whole timeout, even if the host responds.
@@ -69,7 +66,6 @@ pub fn connection_options(target: &SshTarget, connect_timeout_seconds: u32) -> V
 }
 
 /// Whether the `ssh` processes for a host share a connection, after one has logged in.
-#[must_use]
 pub fn is_shared(target: &SshTarget) -> bool {
     control_socket(target).is_some_and(|it| it.exists())
         || SshConfig::read(target).shares_connection()

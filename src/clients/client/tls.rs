@@ -42,9 +42,6 @@ pub(crate) struct ManagerAddress {
 
 impl ManagerAddress {
     /// Parses a comma-separated list of `HOST[:PORT]`, each of which may begin with `tcp://`.
-    ///
-    /// # Errors
-    /// Fails if an address is invalid.
     pub(crate) fn parse_list(text: &str) -> anyhow::Result<Vec<Self>> {
         let parse = |one: &str| {
             let (host, port) = host_and_port(one.strip_prefix(TCP_SCHEME).unwrap_or(one)).ok()?;
@@ -114,9 +111,6 @@ impl Eq for TlsEndpoint {}
 impl TlsEndpoint {
     /// Creates the endpoint for a list of managers. `directory` must contain `ca.pem`, and also `cert.pem` and `key.pem`
     /// unless an `Authorization` header is given.
-    ///
-    /// # Errors
-    /// Fails if an address or the header is invalid, or a file cannot be read.
     pub fn new(
         managers: &str,
         directory: &Path,

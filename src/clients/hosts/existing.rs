@@ -30,7 +30,6 @@ pub(crate) struct ExistingCluster {
     subnets: Vec<(String, IpNet)>,
 }
 
-/// Returns the address of a node that is a manager.
 pub(crate) fn manager_address(node: &ApiNode) -> Option<SocketAddr> {
     node.manager_status.as_ref()?.addr.parse().ok()
 }

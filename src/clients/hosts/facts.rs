@@ -25,7 +25,6 @@ impl<'a> FactLines<'a> {
         self.all(key).next().unwrap_or_default()
     }
 
-    /// Whether a key has a value.
     pub(crate) fn has(self, key: &'static str) -> bool {
         !self.text(key).is_empty()
     }

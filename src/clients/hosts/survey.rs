@@ -57,7 +57,6 @@ impl SurveyedHost {
             .unwrap_or_default()
     }
 
-    /// Opens the host's firewall for a node.
     pub(crate) async fn open_firewall(
         &mut self,
         goal: NodeGoal,

@@ -18,7 +18,6 @@ pub(crate) enum UpgradeRank {
 }
 
 impl UpgradeRank {
-    /// Returns the rank of a node.
     pub(crate) fn of(node: &ApiNode) -> Self {
         match &node.manager_status {
             Some(status) if status.leader => Self::Leader,

@@ -5,19 +5,12 @@ use std::io;
 /// The maximum size of an input file, in bytes. Real stack files are below 1 MB.
 pub(crate) const MAX_FILE_SIZE: usize = 4 << 20;
 
-/// Decodes the result of reading a file.
-///
-/// # Errors
-/// Returns a message with the file's name if the file could not be read or decoded.
 pub(crate) fn file(read: io::Result<Vec<u8>>, display_name: &str) -> Result<String, String> {
     let bytes = read.map_err(|error| format!("cannot read {display_name}: {error}"))?;
     text(&bytes).map_err(|message| format!("{display_name}: {message}"))
 }
 
 /// Decodes a file to text.
-///
-/// # Errors
-/// Returns a message if the file is too large or is not valid text.
 pub(crate) fn text(bytes: &[u8]) -> Result<String, String> {
     if bytes.len() > MAX_FILE_SIZE {
         return Err(format!("larger than {} MiB, the limit for a stack file", MAX_FILE_SIZE >> 20));
@@ -26,9 +19,6 @@ pub(crate) fn text(bytes: &[u8]) -> Result<String, String> {
 }
 
 /// Decodes a file to text without a size limit, for callers that enforce their own.
-///
-/// # Errors
-/// Returns a message if the file is not valid text.
 pub fn text_of_any_size(bytes: &[u8]) -> Result<String, String> {
     match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),

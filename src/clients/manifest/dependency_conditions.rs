@@ -46,7 +46,6 @@ impl DependencyCondition {
     }
 
     /// Returns the conditions that a spec has stored, by the full name of the service that must meet them.
-    #[must_use]
     pub fn read_label(spec: &ServiceSpec) -> BTreeMap<&str, Self> {
         let label = spec.labels.get(LABEL_DEPENDENCY_CONDITIONS);
         let entries = label.into_iter().flat_map(|it| it.split_whitespace());

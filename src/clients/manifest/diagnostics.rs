@@ -148,9 +148,6 @@ impl Diagnostics {
     }
 
     /// Returns the warnings for the user, if there are no errors.
-    ///
-    /// # Errors
-    /// Returns all errors, each with its source line and a caret.
     pub fn finish(&self) -> anyhow::Result<Vec<String>> {
         let errors = self.errors.borrow();
         if errors.is_empty() {
@@ -185,9 +182,6 @@ impl Diagnostics {
     }
 
     /// Treats warnings as errors, for `--strict`.
-    ///
-    /// # Errors
-    /// Fails if there is any warning or ignored key.
     pub fn deny_warnings(&self) -> anyhow::Result<()> {
         let warnings = self.all_warnings();
         if warnings.is_empty() { Ok(()) } else { anyhow::bail!("{}", self.render_all(&warnings)) }

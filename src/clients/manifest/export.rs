@@ -43,9 +43,6 @@ pub struct RunningStack {
 
 impl RunningStack {
     /// Returns the Compose file. It names secrets as external ones.
-    ///
-    /// # Errors
-    /// Fails if a setting cannot be read back from a Compose file.
     pub fn to_compose(&self) -> anyhow::Result<String> {
         let mut objects = ObjectDeclarations::new(self);
         let keys: BTreeMap<&str, String> = self

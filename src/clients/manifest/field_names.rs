@@ -68,7 +68,6 @@ pub enum StackFormat {
 
 impl StackFormat {
     /// Replaces each field path that a colon follows, as in `invalid TaskTemplate.ContainerSpec.Dir: …`.
-    #[must_use]
     pub fn rename_fields(self, message: &str) -> String {
         let rename = |word: &str| match word.strip_suffix(": ").and_then(|path| self.key(path)) {
             Some(key) => format!("{key}: "),

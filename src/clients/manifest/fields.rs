@@ -251,9 +251,6 @@ impl<'a> YamlMappingReader<'a> {
 
 /// Parses a boolean: `true`, `false`, or a YAML 1.1 spelling such as `yes`. An empty string, such as an empty variable,
 /// is `false`.
-///
-/// # Errors
-/// Fails if the string is not a boolean.
 pub(super) fn flag(text: &str) -> Result<bool, String> {
     match text.to_lowercase().as_str() {
         "true" | "yes" | "on" | "y" | "1" => Ok(true),

@@ -160,7 +160,6 @@ impl Stack {
     }
 
     /// Returns the full names of the services that a service depends on, each with its condition.
-    #[must_use]
     pub fn dependencies_of(&self, service: &StackService) -> Vec<(String, DependencyCondition)> {
         let named = |(key, dependency): (&String, &Dependency)| {
             Some((self.services.get(key)?.spec.name.clone(), dependency.condition))
@@ -336,10 +335,7 @@ impl Dependency {
 }
 
 /// Returns the names of the services in start order. Services that depend on each other without conditions start in any
-/// order, as with Docker's client.
-///
-/// # Errors
-/// Returns the names in a dependency cycle; the first name is repeated at the end.
+/// order, as with Docker's client. Returns the names in a dependency cycle; the first name is repeated at the end.
 pub fn order(services: &BTreeMap<String, StackService>) -> Result<Vec<String>, Vec<String>> {
     sorted(services, |_| true).or_else(|_| sorted(services, Dependency::is_awaited))
 }

@@ -12,7 +12,6 @@ pub(super) fn yaml(root: &YamlNode) -> String {
     text
 }
 
-/// Converts JSON to a tree.
 pub(super) fn tree(value: &serde_json::Value) -> YamlNode {
     use serde_json::Value;
     let entry = |(key, it): (&String, _)| {

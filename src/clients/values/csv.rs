@@ -1,9 +1,6 @@
 //! Parses `key=value,key=value` with quotes as in CSV: `"volume-opt=o=a,b"`.
 
 /// Splits a text at commas outside of double quotes, and removes the quotes around a field.
-///
-/// # Errors
-/// Fails if a quote is not closed.
 pub fn fields(text: &str) -> Result<Vec<String>, String> {
     let mut fields = vec![String::new()];
     let mut quoted = false;
@@ -21,9 +18,6 @@ pub fn fields(text: &str) -> Result<Vec<String>, String> {
 }
 
 /// Splits `key=value`, and converts the key to lower case.
-///
-/// # Errors
-/// Fails if the text has no `=` or no key.
 pub(crate) fn pair(field: &str) -> Result<(String, &str), String> {
     match field.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.trim().to_lowercase(), value)),

@@ -28,9 +28,6 @@ impl DeviceArg {
 pub struct GpuRequests(pub Vec<DeviceRequest>);
 
 /// Parses `--gpus`: a number, `all`, or `device=` with a list of indexes or UUIDs.
-///
-/// # Errors
-/// Names the invalid number or name.
 pub fn gpus(text: &str) -> Result<GpuRequests, String> {
     // Docker's client needs quotes around a list of devices.
     let text = text.trim_matches('"');
@@ -59,9 +56,6 @@ fn is_cdi_name(text: &str) -> bool {
 }
 
 /// Parses a device: a CDI name, or its path on the host, optionally with its path in the container and its permissions.
-///
-/// # Errors
-/// For a path, an error with Docker's wording.
 pub fn parse(text: &str) -> Result<DeviceArg, String> {
     if is_cdi_name(text) {
         text.parse().map(DeviceArg::Cdi)

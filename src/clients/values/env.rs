@@ -19,9 +19,6 @@ pub fn caller(name: &str) -> Option<String> {
 
 /// Collects a container's environment variables from env files, then from flags. If a name occurs more than once, only
 /// its last occurrence is kept.
-///
-/// # Errors
-/// Fails if a file cannot be read or a variable has no name.
 pub fn environment(
     files: &[String],
     flags: &[String],
@@ -63,9 +60,6 @@ pub fn environment(
 }
 
 /// Parses one `--env`: `NAME=value`, or `NAME` for the caller's value.
-///
-/// # Errors
-/// Fails if the variable has no name.
 pub fn variable(flag: &str, lookup: EnvLookup<'_>) -> anyhow::Result<String> {
     if variable_name(flag).is_empty() {
         bail!(UsageError(format!("invalid environment variable: {flag}")));
@@ -88,9 +82,6 @@ pub fn pairs(flags: &[String]) -> Labels {
 }
 
 /// Converts `--host name:ip` to the form in which Swarm stores it, `ip name`. The address may be `host-gateway`.
-///
-/// # Errors
-/// An error with Docker's wording.
 pub fn host_entry(text: &str) -> Result<String, String> {
     let bad = || format!("bad format for add-host: {text:?}");
     let (name, ip) = text.split_once([':', '=']).ok_or_else(bad)?;

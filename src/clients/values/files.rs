@@ -28,9 +28,6 @@ impl SecretOrConfigRef {
 }
 
 /// Parses a reference to a config, which is always a file.
-///
-/// # Errors
-/// As [`parse`].
 pub fn parse_config(text: &str) -> Result<SecretOrConfigRef, String> {
     let request = parse(text)?;
     match request.env {
@@ -43,9 +40,6 @@ pub fn parse_config(text: &str) -> Result<SecretOrConfigRef, String> {
 }
 
 /// Parses a reference to a secret or config.
-///
-/// # Errors
-/// An error with Docker's wording.
 pub fn parse(text: &str) -> Result<SecretOrConfigRef, String> {
     let mut request = SecretOrConfigRef {
         source: String::new(),

@@ -19,10 +19,6 @@ struct MountTypeOptions {
     driver_options: Map<String, Value>,
 }
 
-/// Parses a mount.
-///
-/// # Errors
-/// An error with Docker's wording.
 pub fn parse(text: &str) -> Result<Mount, String> {
     let mut mount = Mount::default();
     let mut options = MountTypeOptions::default();

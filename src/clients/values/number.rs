@@ -4,17 +4,11 @@ use swarm_domain::Nanos;
 use swarm_domain::text::duration::{DurationSyntax, multiply_decimal};
 
 /// Parses a duration in Go's format: `1h30m`, `1.5s`, `300ms`; negative durations are refused.
-///
-/// # Errors
-/// An error with Go's wording.
 pub fn duration(text: &str) -> Result<Nanos, String> {
     DurationSyntax::Docker.parse_nanos(text)
 }
 
 /// Parses a size in Docker's format: `64M`, `1.5GiB`, `1024`; the units are binary.
-///
-/// # Errors
-/// An error with Docker's wording.
 pub fn bytes(text: &str) -> Result<i64, String> {
     let invalid = || format!("invalid size: '{text}'");
     let end = text.rfind(|c: char| c.is_ascii_digit() || c == '.').ok_or_else(invalid)? + 1;
@@ -45,9 +39,6 @@ fn scaled_decimal(number: &str, scale: u128) -> Option<u128> {
 }
 
 /// Parses a number of CPUs such as `0.5`, and returns it in billionths.
-///
-/// # Errors
-/// An error with Docker's wording.
 pub fn cpus(text: &str) -> Result<i64, String> {
     let (_, fraction) = text.split_once('.').unwrap_or((text, ""));
     if fraction.trim_end_matches('0').len() > 9 {
@@ -59,9 +50,6 @@ pub fn cpus(text: &str) -> Result<i64, String> {
 }
 
 /// Parses a share between 0 and 1.
-///
-/// # Errors
-/// Fails if the text is not a number or is out of range.
 pub fn ratio(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok(ratio),
@@ -90,9 +78,6 @@ const ULIMITS: [&str; 15] = [
 ];
 
 /// Parses a resource limit `nofile=1024[:2048]`.
-///
-/// # Errors
-/// An error with Docker's wording.
 pub fn ulimit(text: &str) -> Result<swarm_domain::container::Ulimit, String> {
     let invalid = || format!("invalid ulimit argument: {text}");
     let (name, limits) = text.split_once('=').ok_or_else(invalid)?;

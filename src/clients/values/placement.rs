@@ -7,9 +7,6 @@ use swarm_domain::service::placement::{Preference, SpreadOver};
 use super::csv;
 
 /// Parses a placement preference such as `spread=node.labels.zone`.
-///
-/// # Errors
-/// An error with Docker's wording.
 pub fn preference(text: &str) -> Result<Preference, String> {
     let Some((strategy, by)) = text.split_once('=') else {
         return Err("placement preference must be of the format \"<strategy>=<arg>\"".to_owned());
@@ -23,9 +20,6 @@ pub fn preference(text: &str) -> Result<Preference, String> {
 }
 
 /// Parses a generic resource such as `gpu=2` or `gpu=UUID1`.
-///
-/// # Errors
-/// An error with Docker's wording.
 pub fn generic(text: &str) -> Result<GenericResource, String> {
     let (kind, value) = text.split_once('=').unwrap_or((text, ""));
     if kind.is_empty() || value.is_empty() {
@@ -38,9 +32,6 @@ pub fn generic(text: &str) -> Result<GenericResource, String> {
 }
 
 /// Parses a network: `host`, or `name=NET,alias=A,driver-opt=K=V`.
-///
-/// # Errors
-/// An error with Docker's wording.
 pub fn network(text: &str) -> Result<NetworkAttachmentSpec, String> {
     let mut network = NetworkAttachmentSpec::default();
     if !text.contains('=') {

@@ -7,9 +7,6 @@ use swarm_domain::service::{PortConfig, Protocol, PublishMode};
 use super::csv;
 
 /// Parses a port or a range of ports.
-///
-/// # Errors
-/// An error with Docker's wording.
 pub fn parse(text: &str) -> Result<Ports, String> {
     if text.contains('=') { long(text).map(|port| Ports(vec![port])) } else { short(text) }
 }

@@ -1,9 +1,6 @@
 //! Splits a command line in a single flag (`--args "sh -c 'sleep 1'"`) as a shell does.
 
 /// Splits a command line into words, with quotes and backslashes as in `sh`; variables and patterns are not expanded.
-///
-/// # Errors
-/// Fails if a quote is not closed.
 pub fn split(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;

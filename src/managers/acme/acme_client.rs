@@ -62,9 +62,6 @@ pub(super) struct AcmeClient {
 impl AcmeClient {
     /// Orders a certificate from the ACME CA, or resumes an unfinished order for it, and stores the outcome in the
     /// cluster state.
-    ///
-    /// # Errors
-    /// When a change cannot be committed.
     pub(super) async fn order(
         &self,
         names: &[String],

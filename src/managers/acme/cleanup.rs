@@ -52,9 +52,6 @@ impl AcmeClient {
 
     /// Retries the removal of leftover DNS-01 challenge records if an attempt is due. `next` is the time of the next
     /// attempt, and `None` while there are no leftovers.
-    ///
-    /// # Errors
-    /// When a change cannot be committed.
     pub(super) async fn retry_leftovers(
         &self,
         next: &mut Option<Timestamp>,

@@ -38,9 +38,6 @@ enum DnsProvider {
 
 impl DnsRecordWriter {
     /// Creates a writer from the cluster's ACME settings.
-    ///
-    /// # Errors
-    /// When the provider or its secret is missing or invalid.
     pub(super) async fn open(
         env: &Env,
         acme: &AcmeSpec,
@@ -92,9 +89,6 @@ impl DnsRecordWriter {
     }
 
     /// Adds or removes a DNS-01 challenge record through the DNS provider.
-    ///
-    /// # Errors
-    /// When the provider fails. The message is meant for users.
     pub(super) async fn write(
         &self,
         record: &TxtRecord,
@@ -116,9 +110,6 @@ impl DnsRecordWriter {
     }
 
     /// Waits until all name servers of the zone serve a record.
-    ///
-    /// # Errors
-    /// When the timeout elapses. The message lists the servers that lack the record.
     pub(super) async fn wait_for_propagation(&self, record: &TxtRecord) -> Result<(), String> {
         let clock = &self.env.clock;
         let (started_at, mut back_off) = (clock.instant(), PROPAGATION_POLL_BACKOFF);

@@ -82,7 +82,6 @@ pub struct AccountUpdate {
     pub revoke: Option<RoleGrant>,
 }
 
-/// Updates an account.
 pub async fn update(
     app: &App,
     by: &ChangeOrigin,

@@ -33,7 +33,6 @@ pub async fn set(app: &App, by: &ChangeOrigin, webhook: &AdmissionWebhook) -> Re
     app.change(by, decide).await
 }
 
-/// Removes an admission webhook.
 pub async fn remove(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Error> {
     let decide = |read: &RequestStateSnapshot| {
         edit_cluster(&read.view, |spec| {

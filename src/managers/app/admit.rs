@@ -17,10 +17,6 @@ pub(super) fn policy(state: &State) -> SpecPolicy {
 /// Checks the host access that a service spec requests against the cluster's security policy. A container spec that the
 /// service already runs is not checked again, so that a stricter policy does not block scaling. Returns which host paths
 /// the spec's bind mounts are allowed to resolve to.
-///
-/// # Errors
-/// Fails with the policy violations and the `swarm policy allow` command that would permit them. If there are violations
-/// that no command can permit, only those are reported.
 pub(super) fn admit(
     state: &State,
     spec: &ServiceSpec,

@@ -248,9 +248,6 @@ impl App {
     /// Records an action in the audit log before the action starts. Without a quorum the record cannot be written, so the
     /// action is rejected. Only local users on the Unix socket proceed anyway, so that they can still administer a
     /// cluster that has no quorum.
-    ///
-    /// # Errors
-    /// Fails if the audit record cannot be written.
     pub async fn audit_started(&self, actor: &AuditActor, event: AuditEvent) -> Result<(), Error> {
         if actor.is_at_socket() {
             self.write_audit_record_in_background(actor, event, "begun");

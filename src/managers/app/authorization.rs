@@ -46,9 +46,7 @@ pub enum ResourceKind {
     Container,
 }
 
-/// Checks that an account may make an API request. `id` is the name or ID of the object that the request is about.
-///
-/// # Errors
+/// Checks that an account may make an API request. `id` is the name or ID of the object that the request is about. Fails with
 /// [`ErrorKind::Forbidden`] with the missing permission, or the lookup error if the object does not exist.
 pub fn authorize(
     state: &State,

@@ -40,9 +40,6 @@ impl Caller {
     }
 
     /// Checks that the caller may send requests to an engine, which is equivalent to root access on its host.
-    ///
-    /// # Errors
-    /// Fails for every caller except admins.
     pub fn authorize_engine_access(&self) -> Result<(), Error> {
         if self.is_admin() {
             return Ok(());
@@ -54,9 +51,6 @@ impl Caller {
 
     /// Checks that the caller has a cluster-wide permission. Use it for actions that bypass the authorization check on
     /// Raft proposals: actions on nodes, and changes that the daemon proposes under its own identity.
-    ///
-    /// # Errors
-    /// Names the missing permission.
     pub(super) fn authorize(&self, permission: Permission) -> Result<(), Error> {
         match self {
             Self::Anonymous => Err(Error::forbidden(AuthenticationError::Nobody.to_string())),
@@ -69,9 +63,6 @@ impl Caller {
     }
 
     /// Applies an authorization rule to the caller's account. Root passes every rule.
-    ///
-    /// # Errors
-    /// Returns the rule's message.
     pub(super) fn authorize_account(
         &self,
         rule: impl FnOnce(&Account) -> Result<(), String>,
@@ -84,9 +75,6 @@ impl Caller {
     }
 
     /// Checks that the caller may deploy a service.
-    ///
-    /// # Errors
-    /// Names the missing permission.
     pub fn authorize_deploy(&self, state: &State, service: ServiceId) -> Result<(), Error> {
         match self {
             Self::Anonymous => {
@@ -102,9 +90,6 @@ impl Caller {
     }
 
     /// Checks that the caller may make these changes.
-    ///
-    /// # Errors
-    /// Names the missing permission.
     pub(super) fn authorize_changes(&self, state: &State, changes: &[Change]) -> Result<(), Error> {
         match self {
             Self::Root => Ok(()),

@@ -66,7 +66,6 @@ fn hide<'a>(values: impl Iterator<Item = &'a mut String>) {
     values.for_each(|value| HIDDEN.clone_into(value));
 }
 
-/// Refuses an operation for local volumes if its volume is a cluster volume.
 pub fn refuse_local_operation(state: &State, volume: &str) -> Result<(), Error> {
     let name = volume.split_once('/').map_or(volume, |(_, name)| name);
     let is_local = || state.nodes.values().flat_map(|it| it.volumes()).any(|it| it.name == name);

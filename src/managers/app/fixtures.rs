@@ -35,7 +35,6 @@ use crate::{App, Error, LocalEngine};
 const NO_NETWORK: &str = "there is no network";
 
 /// The use cases of the manager on a node.
-#[must_use]
 pub fn app_without_engine(
     env: &Env,
     store: &Store,
@@ -159,7 +158,6 @@ pub struct FixedManager {
 }
 
 impl FixedManager {
-    #[must_use]
     pub fn new(node: NodeId, store: &Store) -> Self {
         Self { node, store: watch::Sender::new(Some(store.clone())) }
     }

@@ -6,9 +6,6 @@ use swarm_state::State;
 use super::error::{Error, GrpcStatusCode};
 
 /// Rejects a feature until the cluster's data format version includes `feature`, that is, until all managers support it.
-///
-/// # Errors
-/// Fails while a manager that does not support the feature is in the cluster, and for a short time after its upgrade.
 pub(crate) fn require_format(state: &State, feature: Format, what: &str) -> Result<(), Error> {
     if state.format().has(feature) {
         return Ok(());

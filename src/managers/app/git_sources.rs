@@ -29,7 +29,6 @@ pub enum GitCheckKind {
     Forced,
 }
 
-/// Returns the git source of a stack.
 pub fn find<'a>(state: &'a State, stack: &str) -> Result<&'a Arc<GitSource>, Error> {
     state.git_source(stack).ok_or_else(|| {
         Error::missing(format!(

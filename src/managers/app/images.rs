@@ -45,7 +45,6 @@ pub struct ImageListing {
     pub failed: Vec<(NodeId, Error)>,
 }
 
-/// Lists the images of one node, or of all nodes.
 pub async fn list(
     app: &App,
     caller: &Caller,

@@ -245,9 +245,6 @@ pub async fn remove_instance_or_service(
 }
 
 /// Rejects an update that would run or restart tasks of an external service, whose instances run outside the cluster.
-///
-/// # Errors
-/// Fails with a message that names the command to register an instance instead.
 pub(super) fn check_external_service_update(
     service: &Service,
     current: &ServiceSpec,

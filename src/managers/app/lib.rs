@@ -237,7 +237,6 @@ impl App {
     }
 
     /// The present time on the clock that dates the state. On a leader whose own clock has jumped ahead, that is the earlier one.
-    #[must_use]
     pub fn cluster_time(&self) -> swarm_domain::Timestamp {
         let lag = self.store.borrow().as_ref().map(Store::clock_lag).unwrap_or_default();
         self.env.clock.now().before(lag)

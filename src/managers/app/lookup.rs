@@ -14,9 +14,6 @@ const MAX_LISTED_MATCHES: usize = 10;
 
 /// Finds the one object that a name, ID or ID prefix refers to. If several objects match, the error uses the closure
 /// `describe` to summarise each in a word or two.
-///
-/// # Errors
-/// 404 when no object matches, 400 when several do.
 fn find<'a, K, V>(
     kind: &str,
     text: &str,

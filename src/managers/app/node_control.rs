@@ -42,7 +42,6 @@ pub enum LocalNodeState {
 
 impl LocalNodeState {
     /// Returns Docker's name for the state.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Inactive => "inactive",
@@ -96,7 +95,6 @@ pub struct BackupStatus {
 
 impl LocalNodeInfo {
     /// Converts the node's role and membership state to the type that the health checks use.
-    #[must_use]
     pub const fn part(&self) -> swarm_health::NodeLifecyclePhase {
         match self.participation {
             LocalNodeState::Inactive => swarm_health::NodeLifecyclePhase::Outside,
@@ -110,7 +108,6 @@ impl LocalNodeInfo {
     }
 
     /// Returns the message about the node's error or expired certificate; empty if there is neither.
-    #[must_use]
     pub fn problem(&self) -> &str {
         if self.error.is_empty() { &self.expired } else { &self.error }
     }
@@ -462,7 +459,6 @@ pub trait NodeControl: Send + Sync + Debug {
     fn create_access_ca(&self, cluster: &Cluster)
     -> Result<CertificateAuthority, NodeControlError>;
 
-    /// Issues a client certificate for an account.
     fn issue_client_certificate(
         &self,
         root: &CertificateAuthority,

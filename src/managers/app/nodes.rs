@@ -144,7 +144,6 @@ fn check_demotion(state: &State, leaving: &Node) -> Result<(), Error> {
     Ok(())
 }
 
-/// Removes a node.
 pub async fn remove(
     app: &App,
     by: &ChangeOrigin,

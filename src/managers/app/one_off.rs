@@ -177,9 +177,6 @@ impl OneOffSession {
     }
 
     /// Returns this session's one-off task as it is in the given snapshot of the cluster state.
-    ///
-    /// # Errors
-    /// Fails with the reason if the cluster has stopped or removed the task before its command ended.
     fn task_in(&self, view: &State) -> Result<Arc<Task>, Error> {
         let (name, template) = (&self.name, &self.template.service);
         let is_removed = view.service(self.id).is_none_or(|it| it.removing);
@@ -204,9 +201,6 @@ impl OneOffSession {
     }
 
     /// Waits until this session's one-off task meets a condition. The wait is cancellation safe.
-    ///
-    /// # Errors
-    /// Fails if the cluster stops the task, or if this node is no longer a manager.
     pub async fn wait_for(
         &self,
         condition: impl Fn(&Task) -> bool + Send,
@@ -223,9 +217,6 @@ impl OneOffSession {
     }
 
     /// Waits until the task's container exists.
-    ///
-    /// # Errors
-    /// Fails with the reason if no node takes the task, or if its node cannot create the container.
     pub async fn wait_until_prepared(&self) -> Result<Arc<Task>, Error> {
         for (state, timeout) in
             [(TaskState::Assigned, SCHEDULING_TIMEOUT), (TaskState::Ready, PREPARATION_TIMEOUT)]
@@ -245,10 +236,8 @@ impl OneOffSession {
         Err(Error::conflict(format!("the one-off task {name} cannot start: {reason}")))
     }
 
-    /// Signals the node of the one-off task to start the task's already created container.
-    ///
-    /// # Errors
-    /// Fails if the task was stopped meanwhile, or if an at-most-once replica has begun to run.
+    /// Signals the node of the one-off task to start the task's already created container. Fails if the task was stopped
+    /// meanwhile, or if an at-most-once replica has begun to run.
     pub async fn start(&self) -> Result<(), Error> {
         let start = |read: &RequestStateSnapshot| {
             let (view, task) = (&read.view, self.task_in(&read.view)?);

@@ -218,7 +218,6 @@ pub async fn read_for_update(
     Ok(target)
 }
 
-/// Updates a service.
 pub async fn update(
     app: &App,
     by: &ChangeOrigin,

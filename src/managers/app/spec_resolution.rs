@@ -14,9 +14,6 @@ use super::{App, lookup};
 
 /// Replaces the IDs of the Docker Engine's predefined networks in a service spec with the networks' names. This is needed
 /// because clients look up a network and then send its ID.
-///
-/// # Errors
-/// Fails if a network is local to this host.
 pub(super) async fn resolve_engine_network_names(
     app: &App,
     state: &State,
@@ -41,9 +38,6 @@ pub(super) async fn resolve_engine_network_names(
 
 /// Checks that the objects that a service spec refers to exist, and replaces their names with IDs. If so configured, also
 /// replaces a mount of the Docker socket with a mount of this daemon's API socket.
-///
-/// # Errors
-/// Docker's error messages for missing secrets, configs and networks.
 pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error> {
     super::socket_mounts::apply_role(state, spec);
     state.use_own_values(spec);
@@ -131,9 +125,6 @@ fn check_ports(state: &State, spec: &ServiceSpec) -> Result<(), Error> {
 
 /// Validates the reverse proxy labels in a new service spec. Errors that the service's current spec already has are
 /// ignored.
-///
-/// # Errors
-/// Names the invalid labels and the expected values.
 pub(super) fn check_routes(spec: &ServiceSpec, current: Option<&ServiceSpec>) -> Result<(), Error> {
     check_route_labels(&spec.labels, current.map(|it| &it.labels)).map_err(|text| {
         Error::control(GrpcStatusCode::InvalidArgument, format!("invalid Labels: {text}"))

@@ -84,9 +84,6 @@ impl Caller {
     }
 
     /// Checks that the caller may see a service that a request names.
-    ///
-    /// # Errors
-    /// Names the missing permission.
     pub fn authorize_read(&self, state: &State, service: ServiceId) -> Result<(), Error> {
         self.authorize_account(|account| {
             let labels = state.labels_of_service(service);

@@ -19,7 +19,6 @@ pub struct StateBackedNodeDirectory {
 
 impl StateBackedNodeDirectory {
     /// Creates the node directory, which looks nodes up in the given cluster state store.
-    #[must_use]
     pub const fn new(store: Store) -> Self {
         Self { store }
     }

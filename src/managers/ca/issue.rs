@@ -43,13 +43,11 @@ pub struct CertificateIssuer {
 
 impl CertificateIssuer {
     /// Creates a certificate issuer that reads and writes the given cluster state store.
-    #[must_use]
     pub fn new(store: Store, env: Env) -> Self {
         Self { store, env, limiter: JoinRateLimiter::default() }
     }
 
     /// Returns the issuer as a gRPC service, ready to be added to a server's routes.
-    #[must_use]
     pub fn service(store: Store, env: Env) -> CertificateAuthorityServer<Self> {
         let issuer = Self::new(store, env);
         CertificateAuthorityServer::new(issuer).max_decoding_message_size(MAX_REQUEST_BYTES)
@@ -161,10 +159,6 @@ impl CertificateIssuer {
     /// Records in the cluster state that a node is certified for the role in its spec. `make` builds the result for that
     /// role, such as a certificate. The result is returned only after the role is recorded, and `make` runs again if the
     /// node changes meanwhile.
-    ///
-    /// # Errors
-    /// When the node does not exist, is to be a worker but still a member of the Raft group, or the
-    /// state cannot be read or written.
     pub async fn assign_role<T>(
         &self,
         node: NodeId,

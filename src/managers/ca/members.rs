@@ -32,13 +32,11 @@ pub struct MembershipService {
 
 impl MembershipService {
     /// Creates the Raft membership service on top of the cluster state store.
-    #[must_use]
     pub const fn new(store: Store, env: Env) -> Self {
         Self { store, env }
     }
 
     /// Returns the membership service as a gRPC service, ready to be added to a server's routes.
-    #[must_use]
     pub fn service(store: Store, env: Env) -> MembershipServer<Self> {
         MembershipServer::new(Self::new(store, env)).max_decoding_message_size(64 * 1024)
     }

@@ -61,10 +61,7 @@ impl NetworkAttachments {
     }
 
     /// Allocates an address for a container in each requested network that belongs to the cluster, and waits until the
-    /// node is ready.
-    ///
-    /// # Errors
-    /// When one of the addresses cannot be allocated; the container then gets none.
+    /// node is ready. Fails when one of the addresses cannot be allocated; the container then gets none.
     pub async fn attach(
         &self,
         node: NodeId,

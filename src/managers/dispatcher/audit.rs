@@ -264,9 +264,6 @@ impl AuditLog {
     }
 
     /// Calls `visit` for the records in this manager's copy of the audit log, newest first, until it returns `false`.
-    ///
-    /// # Errors
-    /// When the files cannot be read.
     pub async fn search<T: Send + 'static>(
         &self,
         view: View,
@@ -291,9 +288,6 @@ impl AuditLog {
 
     /// Verifies this manager's copy of the audit log: each record against the previous one, and the last one against the
     /// replicated state.
-    ///
-    /// # Errors
-    /// When the files cannot be read.
     pub async fn check(&self) -> io::Result<AuditVerification> {
         let Some(files) = self.files.clone() else { return Ok(AuditVerification::default()) };
         let view = self.store.view();

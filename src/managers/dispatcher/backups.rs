@@ -45,9 +45,6 @@ pub struct RestoreTestStream {
 
 impl RestoreTestStream {
     /// Waits for the result; `None` if the node runs no test.
-    ///
-    /// # Errors
-    /// When the node refuses the request, or is lost.
     pub async fn result(
         mut self,
         on_start: impl Fn() + Send,
@@ -97,9 +94,6 @@ pub struct DatabaseDumpRestoreStream {
 
 impl NodeTunnels {
     /// Lists the backups of a volume in a directory of a node, or in an object store as that node reaches it.
-    ///
-    /// # Errors
-    /// When the node is unreachable or cannot read the location; the error names the node.
     pub async fn list_backups(
         &self,
         node: NodeId,
@@ -130,9 +124,6 @@ impl NodeTunnels {
     }
 
     /// Pipes a dump into a command in the service's container; without a command, the dump itself is the output.
-    ///
-    /// # Errors
-    /// The same errors as [`Self::list_backups`].
     pub async fn restore_dump(
         &self,
         node: NodeId,
@@ -145,9 +136,6 @@ impl NodeTunnels {
     }
 
     /// Whether a node has loaded the dump of the restore with this ID. It answers once that load has ended.
-    ///
-    /// # Errors
-    /// When the node is unreachable.
     pub async fn has_loaded(
         &self,
         node: NodeId,
@@ -164,9 +152,6 @@ impl NodeTunnels {
     }
 
     /// Verifies a backup's checksums, and restores a dump into a throwaway server.
-    ///
-    /// # Errors
-    /// The same errors as [`Self::list_backups`].
     pub async fn verify_backup(
         &self,
         node: NodeId,
@@ -188,9 +173,6 @@ fn dump_request(backup: RestoreOptions, command: Option<DatabaseRestoreCommand>)
 
 impl DatabaseDumpRestoreStream {
     /// Returns the next chunk of output of a database dump restore; `None` when the restore has succeeded.
-    ///
-    /// # Errors
-    /// When the restore fails, or the node is lost.
     pub async fn next(&mut self) -> Result<Option<DumpOutputChunk>, TunnelError> {
         let chunk = |DumpOutput { data, is_stderr }| match is_stderr {
             true => DumpOutputChunk::Stderr(data),

@@ -43,9 +43,6 @@ const CONCURRENT_REPLICATIONS: usize = 4;
 
 impl NodeTunnels {
     /// Returns how much of a blob a namespace has uploaded to a node. A complete blob counts as young again for sweeps.
-    ///
-    /// # Errors
-    /// Fails if the node is unreachable, runs an older release or cannot read its disk. The error names the node.
     pub async fn blob_upload_status(
         &self,
         node: NodeId,
@@ -57,9 +54,6 @@ impl NodeTunnels {
     }
 
     /// Returns the receipts of all blobs that a namespace has uploaded to a node, and that the node still holds.
-    ///
-    /// # Errors
-    /// The same errors as [`Self::blob_upload_status`].
     pub async fn blob_receipts(
         &self,
         node: NodeId,
@@ -71,9 +65,6 @@ impl NodeTunnels {
 
     /// Sends a node the bytes of a blob from `upload.offset` on. If `body` ends early, the node keeps what has arrived. If
     /// the node has fewer bytes than the offset, or the whole blob, it responds without waiting for `body`.
-    ///
-    /// # Errors
-    /// As [`Self::blob_upload_status`], and if the bytes do not match their digests or the node's disk is too full.
     pub async fn upload_blob(
         &self,
         node: NodeId,
@@ -102,9 +93,6 @@ impl NodeTunnels {
     }
 
     /// Reads a blob from a node into memory, and verifies it. The caller must limit the blob's size.
-    ///
-    /// # Errors
-    /// As [`Self::blob_upload_status`], and if the node lacks the blob. A damaged blob is deleted at the node.
     pub async fn read_blob(
         &self,
         node: NodeId,
@@ -130,9 +118,6 @@ impl NodeTunnels {
 
     /// Makes a node hold those of the blobs that it has, and returns the others. The held blobs count as young again for
     /// sweeps.
-    ///
-    /// # Errors
-    /// The same errors as [`Self::blob_upload_status`].
     pub async fn hold_blobs(
         &self,
         node: NodeId,
@@ -146,9 +131,6 @@ impl NodeTunnels {
 
     /// Makes a node hold the blobs: it fetches those that it lacks from `sources`, verifies them and syncs them to its
     /// disk. Each blob may come from any of the sources. All the blobs count as young again for sweeps.
-    ///
-    /// # Errors
-    /// As [`Self::blob_upload_status`], and if no source can provide a blob or the node's disk is too full.
     pub async fn replicate_blobs(
         &self,
         node: NodeId,
@@ -187,9 +169,6 @@ impl NodeTunnels {
     }
 
     /// Returns the blobs that a node holds, without those that it has only cached for its own tasks.
-    ///
-    /// # Errors
-    /// The same errors as [`Self::blob_upload_status`].
     pub async fn blob_inventory(
         &self,
         node: NodeId,
@@ -198,9 +177,6 @@ impl NodeTunnels {
     }
 
     /// Makes a node remove the blobs, and the cluster images in its engine, that `sweep` does not keep.
-    ///
-    /// # Errors
-    /// The same errors as [`Self::blob_upload_status`].
     pub async fn sweep_blobs(
         &self,
         node: NodeId,

@@ -20,10 +20,8 @@ const MAX_RESPONSE_BYTES: usize = 64 << 10;
 const MAX_ERROR_BYTES: usize = 1 << 10;
 
 impl NodeTunnels {
-    /// Sends a request to a CSI plugin on a node, and waits for the response.
-    ///
-    /// # Errors
-    /// Returns the plugin's error, or an indeterminate one if the node does not respond.
+    /// Sends a request to a CSI plugin on a node, and waits for the response. Returns the plugin's error, or an indeterminate
+    /// one if the node does not respond.
     pub async fn call_csi_plugin(
         &self,
         node: NodeId,

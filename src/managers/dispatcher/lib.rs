@@ -145,8 +145,6 @@ impl std::fmt::Debug for DispatcherSettings {
     }
 }
 
-/// Starts the dispatcher's async tasks.
-#[must_use]
 pub fn start(
     settings: DispatcherSettings,
     env: &Env,
@@ -194,7 +192,6 @@ pub fn start(
 
 impl Dispatcher {
     /// The tunnels to the agents of all nodes.
-    #[must_use]
     pub fn tunnels(&self) -> NodeTunnels {
         self.shared.tunnels.clone()
     }
@@ -207,48 +204,40 @@ impl Dispatcher {
     }
 
     /// The broker for the logs of tasks on any node.
-    #[must_use]
     pub fn logs(&self) -> LogBroker {
         self.shared.logs.clone()
     }
 
     /// The broker for resource usage of all nodes and tasks.
-    #[must_use]
     pub fn usage(&self) -> ClusterUsageCollector {
         self.shared.usage.clone()
     }
 
-    #[must_use]
     pub fn audit(&self) -> AuditLog {
         self.shared.audit.clone()
     }
 
     /// The gRPC service through which other managers read this manager's copy of the audit log.
-    #[must_use]
     pub fn audit_server(&self) -> AuditServer<AuditLog> {
         AuditServer::new(self.shared.audit.clone())
     }
 
     /// The running and recent operations on volumes.
-    #[must_use]
     pub fn volume_operations(&self) -> VolumeOperationRegistry {
         self.shared.volume_operations.clone()
     }
 
     /// The gRPC service through which other managers read the volume operations of this one.
-    #[must_use]
     pub fn volume_operations_server(&self) -> VolumeOperationsServer<VolumeOperationRegistry> {
         VolumeOperationsServer::new(self.volume_operations())
     }
 
     /// Attaches standalone containers to cluster networks.
-    #[must_use]
     pub fn attachments(&self) -> NetworkAttachments {
         NetworkAttachments::new(self.shared.env.clone(), self.shared.store.clone())
     }
 
     /// The gRPC service through which nodes request addresses for standalone containers.
-    #[must_use]
     pub fn attachments_server(&self) -> AttachmentsServer<NetworkAttachments> {
         AttachmentsServer::new(self.attachments())
             .max_decoding_message_size(MAX_ATTACH_MESSAGE_BYTES)
@@ -284,7 +273,6 @@ impl Dispatcher {
     }
 
     /// The gRPC service of the agent protocol.
-    #[must_use]
     pub fn server(&self) -> DispatcherServer<Self> {
         DispatcherServer::new(self.clone())
             .max_decoding_message_size(MAX_AGENT_MESSAGE_BYTES)
@@ -292,14 +280,12 @@ impl Dispatcher {
     }
 
     /// The gRPC service for the logs of tasks.
-    #[must_use]
     pub fn logs_server(&self) -> LogsServer<LogBroker> {
         LogsServer::new(self.shared.logs.clone())
             .max_decoding_message_size(logs::MAX_LOG_MESSAGE_BYTES)
     }
 
     /// The gRPC service for tunnels, which agents and other managers call.
-    #[must_use]
     pub fn tunnels_server(&self) -> LinesServer<NodeTunnels> {
         LinesServer::new(self.shared.tunnels.clone())
             .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
@@ -307,7 +293,6 @@ impl Dispatcher {
     }
 
     /// The gRPC service through which other managers query the usage of nodes.
-    #[must_use]
     pub fn usage_server(&self) -> UsageServer<ClusterUsageCollector> {
         UsageServer::new(self.shared.usage.clone())
             .max_encoding_message_size(usage::MAX_REPLY_BYTES)

@@ -137,7 +137,6 @@ impl LogBroker {
     /// Subscribes to the logs of tasks on any node. Unless `follow` is set, the stream ends when all existing output is
     /// sent. Dropping the receiver ends the subscription on all nodes. With `follow`, a task's logs resume after its
     /// agent or manager disconnects and reconnects. If a task's output is incomplete, its last item has an error.
-    #[must_use]
     pub fn subscribe(&self, selection: TaskLogSelection) -> mpsc::Receiver<AgentLogStreamItem> {
         let (items, receiver) = mpsc::channel(JOINED_LINE_QUEUE_CAPACITY);
         self.read(LogCursor::new(selection, &self.env), items);

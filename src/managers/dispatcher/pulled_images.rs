@@ -17,9 +17,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 impl NodeTunnels {
     /// Returns the images that a node has pulled for the cluster's tasks. The list is empty if the node runs an older
     /// release that does not record its pulls.
-    ///
-    /// # Errors
-    /// Fails if the node is unreachable, or cannot read its record or reach its engine.
     pub async fn pulled_images(
         &self,
         env: &Env,

@@ -43,9 +43,6 @@ impl TrustBundleSync {
 
     /// Computes the next action to synchronize an agent's trusted root CA certificates, from the cluster state and the
     /// digest that the agent last reported. Each action is returned only once.
-    ///
-    /// # Errors
-    /// When the root certificates in the cluster state cannot be parsed.
     pub(super) fn step(
         &mut self,
         state: &State,

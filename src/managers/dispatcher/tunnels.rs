@@ -185,9 +185,6 @@ impl NodeTunnels {
     }
 
     /// Opens a tunnel to a node's agent, whichever manager it is connected to.
-    ///
-    /// # Errors
-    /// Fails within seconds if the node is unreachable, runs an older release or refuses; the error names the node.
     pub async fn open(&self, node: NodeId, request: TunnelRequest) -> Result<Tunnel, TunnelError> {
         let until = self.env.clock.instant().after(RETRY_TIMEOUT);
         loop {
@@ -214,17 +211,11 @@ impl NodeTunnels {
     }
 
     /// Opens a connection to the API of a node's container engine.
-    ///
-    /// # Errors
-    /// The same errors as [`Self::open`].
     pub async fn engine(&self, node: NodeId) -> Result<TunnelStream, TunnelError> {
         self.stream(node, Kind::Engine(EngineRequest {})).await
     }
 
     /// Opens a connection to a port of a task.
-    ///
-    /// # Errors
-    /// As [`Self::open`], and when nothing listens on the port.
     pub async fn port(
         &self,
         node: NodeId,

@@ -212,9 +212,6 @@ impl Drop for VolumeTransfer {
 
 impl NodeTunnels {
     /// Starts a transfer: prepares both nodes, and waits until the target has reported the files that it already has.
-    ///
-    /// # Errors
-    /// When a node is unreachable or refuses; the error names the node.
     pub async fn start_transfer(
         &self,
         transfer_request: &TransferRequest,
@@ -271,10 +268,6 @@ impl NodeTunnels {
 }
 
 impl NodeTunnels {
-    /// Backs a volume up on its node.
-    ///
-    /// # Errors
-    /// When the node is unreachable or the backup fails; the error names the node.
     pub async fn back_up(
         &self,
         node: NodeId,
@@ -306,9 +299,6 @@ impl NodeTunnels {
     }
 
     /// Copies a volume into a new one on the same node.
-    ///
-    /// # Errors
-    /// The same errors as [`Self::back_up`].
     pub async fn snapshot(
         &self,
         node: NodeId,
@@ -323,9 +313,6 @@ impl NodeTunnels {
     }
 
     /// Makes a node unpack a backup into a staging directory next to the volume, as the first step of a restore.
-    ///
-    /// # Errors
-    /// The same errors as [`Self::back_up`].
     pub async fn unpack(
         &self,
         node: NodeId,
@@ -341,9 +328,6 @@ impl NodeTunnels {
 
 impl NodeTunnels {
     /// The disk usage of all volumes of a node, including anonymous ones, or of one volume.
-    ///
-    /// # Errors
-    /// The same errors as [`Self::back_up`].
     pub async fn disk_usage(
         &self,
         node: NodeId,
@@ -353,9 +337,6 @@ impl NodeTunnels {
     }
 
     /// Whether a node has a volume now. The node also renews its report of its volumes.
-    ///
-    /// # Errors
-    /// As [`Self::disk_usage`].
     pub async fn has_volume(&self, node: NodeId, volume: &str) -> Result<bool, TunnelError> {
         let request = VolumeCount { volume: volume.to_owned(), without_sizes: true };
         Ok(!self.count(node, request).await?.is_empty())
@@ -384,9 +365,6 @@ impl NodeTunnels {
 
     /// Promotes a node's copy of a volume to the live one, so that containers may start on it. If the requested role is
     /// `Standby`, this is a dry run that only checks whether the promotion is possible.
-    ///
-    /// # Errors
-    /// As [`Self::back_up`], also when the copy is incomplete.
     pub async fn adopt(
         &self,
         node: NodeId,
@@ -402,9 +380,6 @@ impl NodeTunnels {
     }
 
     /// Makes a node mark its volume as an outdated copy, on which no container starts.
-    ///
-    /// # Errors
-    /// As [`Self::back_up`].
     pub async fn supersede(&self, volume: &str, copy: SupersededCopy) -> Result<(), TunnelError> {
         let data_set = copy.data_set.map(String::from).unwrap_or_default();
         let wanted =
@@ -414,9 +389,6 @@ impl NodeTunnels {
     }
 
     /// Removes a volume from its node; succeeds if it is not there.
-    ///
-    /// # Errors
-    /// As [`Self::back_up`], also while containers refer to the volume.
     pub async fn remove_volume(&self, node: NodeId, volume: &str) -> Result<(), TunnelError> {
         let kind = Some(Request::VolumeRemoval(VolumeRemoval { volume: volume.to_owned() }));
         let mut tunnel = self.open(node, TunnelRequest { kind }).await?;
@@ -440,9 +412,6 @@ impl StagedRestore {
 
     /// Prevents new containers from starting on the volume that is being restored, so that the containers that use it can
     /// be stopped.
-    ///
-    /// # Errors
-    /// When the node is lost.
     pub async fn block_starts(&mut self) -> Result<(), TunnelError> {
         self.tunnel.to.send(encoded(Frame::End(VolumeEnd::default()))).await?;
         self.wait_for(|frame| matches!(frame, Frame::Settled(_))).await.map(drop)
@@ -450,9 +419,6 @@ impl StagedRestore {
 
     /// Waits until no container uses the volume and the backup has replaced its data. Returns the name of the volume that
     /// has the previous data; empty if there was none.
-    ///
-    /// # Errors
-    /// When the node is lost, or its disk fails.
     pub async fn finish(mut self) -> Result<String, TunnelError> {
         let done = archive_of(&mut self.tunnel).await;
         done.map(|done| done.file).map_err(|error| error.of_node(&self.node))

@@ -104,7 +104,6 @@ async fn start_due_checks(
     }
 }
 
-/// Returns the external service instances that have a health check.
 fn checked(state: &State) -> impl Iterator<Item = (ServiceId, &ExternalInstance)> {
     let wanted = state.services.values().filter(|service| !service.removing);
     let all = wanted.flat_map(|service| service.instances.iter().map(|it| (service.id, it)));

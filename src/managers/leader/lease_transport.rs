@@ -41,9 +41,6 @@ pub type DialManager = Arc<dyn Fn(SocketAddr) -> Channel + Send + Sync>;
 #[async_trait]
 pub trait LeaseTransport: Send + Sync + std::fmt::Debug {
     /// Sends a batch of lease renewals to the manager at `addr` and waits for its response.
-    ///
-    /// # Errors
-    /// Fails if that manager is not the leader or does not respond.
     async fn renew(&self, addr: SocketAddr, batch: LeaseBatch) -> Result<LeaseReply, LeaseError>;
 }
 
@@ -62,7 +59,6 @@ impl std::fmt::Debug for GrpcLeaseTransport {
 
 impl GrpcLeaseTransport {
     /// Creates the gRPC transport for lease renewals. `dial` opens a channel to another manager.
-    #[must_use]
     pub fn new(dial: DialManager) -> Self {
         Self { dial, requests: Mutex::new(None) }
     }
@@ -117,7 +113,6 @@ pub struct LeaseSender {
 
 impl LeaseSender {
     /// Creates the sender through which this manager passes lease renewals to the leader.
-    #[must_use]
     pub fn new(
         env: Env,
         store: Store,
@@ -127,10 +122,8 @@ impl LeaseSender {
         Self { env, store, table, transport }
     }
 
-    /// Sends one batch of lease renewals and waits for the leader's response for `timeout`, but at least half a second.
-    ///
-    /// # Errors
-    /// Fails if no leader accepted the batch; the next batch repeats all leases.
+    /// Sends one batch of lease renewals and waits for the leader's response for `timeout`, but at least half a second. Fails
+    /// if no leader accepted the batch; the next batch repeats all leases.
     pub async fn send(
         &self,
         batch: &[LeaseRenewal],
@@ -196,21 +189,16 @@ pub struct LeaseRenewalGrpcService {
 
 impl LeaseRenewalGrpcService {
     /// Creates the gRPC service that receives lease renewals on the cluster management port, 2377.
-    #[must_use]
     pub fn server(env: Env, table: LeaseTable) -> LeasesServer<Self> {
         LeasesServer::new(Self::new(env, table))
     }
 
     /// Creates the handler for lease renewals from other managers, independent of the transport.
-    #[must_use]
     pub const fn new(env: Env, table: LeaseTable) -> Self {
         Self { env, table }
     }
 
     /// Merges a batch of lease renewals from another manager into the leader's lease table.
-    ///
-    /// # Errors
-    /// Fails if the batch cannot be decoded, or this manager is not the leader.
     pub fn receive(&self, batch: &LeaseBatch) -> Result<LeaseReply, Status> {
         let batch: Option<Vec<_>> = batch.leases.iter().map(from_wire).collect();
         let batch = batch

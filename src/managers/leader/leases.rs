@@ -124,7 +124,6 @@ impl TermLeases {
 
 impl LeaseTable {
     /// Creates a lease table that accepts no renewals yet. Each of its leases lasts for the duration `lease`.
-    #[must_use]
     pub fn new(lease: Duration) -> Self {
         let table = Mutex::new(None);
         let changed = Notify::new();
@@ -188,7 +187,6 @@ impl LeaseTable {
 
     /// The nodes whose identity two agents share: their sessions replace each other again and
     /// again.
-    #[must_use]
     pub fn contested(&self, now: Instant) -> BTreeSet<NodeId> {
         let table = self.table();
         let is_contested = |entry: &LeaseEntry| {
@@ -202,7 +200,6 @@ impl LeaseTable {
 
     /// The newest data format version that each node with a valid lease supports; `None` while this manager is not the
     /// leader.
-    #[must_use]
     pub fn formats(&self, now: Instant) -> Option<BTreeMap<NodeId, Format>> {
         let (lease, table) = (self.lease(), self.table());
         let is_valid =
@@ -214,7 +211,6 @@ impl LeaseTable {
     /// Returns the cluster state revision up to which all live nodes have applied their assignments, or 0 if it is
     /// unknown. No live node still sends traffic to a task that was removed from load balancing at or before this
     /// revision.
-    #[must_use]
     pub fn settled(&self, now: Instant) -> Revision {
         let (lease, table) = (self.lease(), self.table());
         let is_valid =

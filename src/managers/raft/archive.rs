@@ -76,7 +76,6 @@ pub enum BackupFileError {
     Empty,
     #[error("this is not a backup of a swarm")]
     NotABackup,
-    /// A newer release wrote the backup.
     #[error(
         "a newer release wrote this backup (format {0}); the backup is not damaged: install \
          that release here, then try again"
@@ -90,9 +89,6 @@ pub enum BackupFileError {
 }
 
 /// Writes the cluster state as an encrypted backup. Deriving the key from the passphrase takes a tenth of a second.
-///
-/// # Errors
-/// When there is no cluster in the state, or the passphrase is too short.
 pub fn write(
     state: &State,
     passphrase: &[u8],

@@ -337,7 +337,6 @@ struct AppendHeader {
     entries: Vec<u32>, // encoded lengths, in bytes
 }
 
-/// Encodes an AppendEntries request.
 pub(super) fn encode_append(
     request: &AppendEntriesRequest<TypeConfig>,
 ) -> Result<Bytes, CodecError> {

@@ -46,7 +46,6 @@ pub enum LeaderIneligibilityReason {
 
 impl LeaderIneligibilityReason {
     /// A description of the reason, for messages.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Disk => "writes to the raft log's disk are stalled",

@@ -93,9 +93,6 @@ impl SyncedLogWatermarkFile {
 
 /// Returns the Raft ID of the member whose log is in a directory. The ID is read from the file `floor`, which records the
 /// log's last synced entry and vote; `None` if that file does not exist.
-///
-/// # Errors
-/// When the disk fails, or the watermark file has no valid copy.
 pub fn owner(device: &dyn StorageDevice, dir: &Path) -> io::Result<Option<RaftId>> {
     Ok(SyncedLogWatermarkFile::open(device, &dir.join("floor"))?
         .map(|(_, floor)| RaftId(floor.raft_id)))

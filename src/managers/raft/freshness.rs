@@ -46,25 +46,21 @@ impl FreshnessMonitor {
         self.sent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    #[must_use]
     pub fn get(&self) -> StateFreshness {
         *self.freshness.borrow()
     }
 
     /// Returns a channel that also notifies when [`Self::try_send`] is worth another attempt.
-    #[must_use]
     pub fn watch(&self) -> watch::Receiver<StateFreshness> {
         self.freshness.subscribe()
     }
 
     /// The nodes that have seen a later state.
-    #[must_use]
     pub fn nodes_ahead(&self) -> BTreeSet<NodeId> {
         self.sent().as_ref().map(|it| it.ahead.clone()).unwrap_or_default()
     }
 
     /// Records the position with which a node connects, and returns whether the node is ahead of this manager.
-    #[must_use]
     pub fn connect(&self, node: NodeId, position: Position) -> bool {
         let is_ahead = self.sent().as_mut().is_some_and(|it| it.connect(node, position));
         if is_ahead {
@@ -76,7 +72,6 @@ impl FreshnessMonitor {
     }
 
     /// Records that a node is about to get the assignments of a position. Returns false if they must wait for the disk.
-    #[must_use]
     pub fn try_send(&self, node: NodeId, position: Position) -> bool {
         let may_send = self.sent().as_mut().is_none_or(|it| it.raise(node, position));
         if !may_send {

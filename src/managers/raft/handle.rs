@@ -160,19 +160,16 @@ impl RaftMemberHandle {
     }
 
     /// Returns the handle for reading and changing the cluster state that Raft replicates.
-    #[must_use]
     pub fn store(&self) -> Store {
         self.member.store.clone()
     }
 
     /// Returns a watch channel with the members of the Raft group.
-    #[must_use]
     pub fn members(&self) -> watch::Receiver<RaftMembershipStatus> {
         self.member.members.clone()
     }
 
     /// Returns this member's current term and Raft log indexes.
-    #[must_use]
     pub fn progress(&self) -> ReplicationProgress {
         let metrics = self.member.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -188,14 +185,12 @@ impl RaftMemberHandle {
 
     /// Returns the directory and the encryption key of the audit log. The audit log is kept when a restore from backup
     /// replaces this member's Raft log. It is deleted together with the Raft log when the node leaves the cluster.
-    #[must_use]
     pub fn audit_log_location(&self) -> (PathBuf, EncryptionKey) {
         let RaftSettings { dir, key, .. } = &self.member.settings;
         (dir.with_file_name("raft-audit"), EncryptionKey::new(key).derive(b"swarm audit log"))
     }
 
     /// The status of this member, for health reports.
-    #[must_use]
     pub fn health(&self) -> RaftMemberHealth {
         let LocalMember { inbound, stalls, log, .. } = &*self.member;
         let log = log.lock().unwrap_or_else(PoisonError::into_inner);
@@ -233,27 +228,21 @@ impl RaftMemberHandle {
 
     /// Returns a watch channel with the error that is set when other members send data that only a newer release can
     /// read. This member then accepts none of that data and must stop.
-    #[must_use]
     pub fn newer_format_error(&self) -> watch::Receiver<Option<String>> {
         self.member.inbound.newer_format_error()
     }
 
     /// The gRPC services that handle requests from other members.
-    #[must_use]
     pub fn services(&self) -> (RaftServer<RaftRpc>, ProposalsServer<RaftRpc>) {
         RaftRpc::services(self.member.inbound.clone())
     }
 
     /// The handlers for requests from other members, for transports other than gRPC.
-    #[must_use]
     pub fn inbound(&self) -> InboundRpcHandler {
         self.member.inbound.clone()
     }
 
     /// Initializes a cluster with this member alone and writes the cluster's first state.
-    ///
-    /// # Errors
-    /// [`Error::AlreadyInitialized`] if this member is in a group already.
     pub async fn bootstrap(&self, first: Vec<Change>) -> Result<(), Error> {
         let LocalMember { settings, raft, store, env, .. } = &*self.member;
         let node = RaftNode { node: settings.node, addr: settings.addr };
@@ -276,9 +265,6 @@ impl RaftMemberHandle {
 
     /// Adds a learner to the Raft group: a member that receives the log but does not vote. Succeeds if the member is
     /// already in the Raft group.
-    ///
-    /// # Errors
-    /// [`Error::NotLeader`], [`Error::Busy`].
     pub async fn add_learner(
         &self,
         raft_id: RaftId,
@@ -296,9 +282,6 @@ impl RaftMemberHandle {
     }
 
     /// Promotes a learner to voter. Succeeds if the member is a voter already.
-    ///
-    /// # Errors
-    /// [`Error::NotLeader`], [`Error::Busy`].
     pub async fn promote(&self, raft_id: RaftId) -> Result<(), Error> {
         if self.member.members.borrow().voters.contains(&raft_id) {
             return Ok(());
@@ -308,9 +291,6 @@ impl RaftMemberHandle {
 
     /// Removes a member from the Raft group. Succeeds if it is not a member. The leader does not remove itself but
     /// transfers leadership, so that the next leader removes it.
-    ///
-    /// # Errors
-    /// [`Error::NotLeader`], [`Error::Busy`], [`Error::LastVoter`].
     pub async fn remove(&self, raft_id: RaftId) -> Result<(), Error> {
         let members = self.member.members.borrow().clone();
         if !members.voters.contains(&raft_id) {
@@ -331,9 +311,6 @@ impl RaftMemberHandle {
 
     /// Completes a change of voters that was interrupted in joint consensus. Succeeds if no change
     /// is pending. A change of one voter needs no joint consensus, but release 0.8 uses it.
-    ///
-    /// # Errors
-    /// [`Error::NotLeader`], [`Error::Busy`].
     pub async fn leave_joint(&self) -> Result<(), Error> {
         if !self.member.members.borrow().is_joint {
             return Ok(());
@@ -341,11 +318,8 @@ impl RaftMemberHandle {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new())).await
     }
 
-    /// Transfers leadership to another voter.
-    ///
-    /// # Errors
-    /// [`Error::NotLeader`] if this member does not lead, [`Error::Busy`] if no other member leads
-    /// in time.
+    /// Transfers leadership to another voter. Fails with [`Error::NotLeader`] if this member does not lead, [`Error::Busy`] if
+    /// no other member leads in time.
     pub async fn transfer(&self, to: RaftId) -> Result<(), Error> {
         let me = self.member.settings.raft_id;
         if to == me {

@@ -76,9 +76,6 @@ impl LeaderContact {
 /// in each method of the server that awaits one.
 impl InboundRpcHandler {
     /// Rejects a call that is addressed to another member: a network address may have been reassigned.
-    ///
-    /// # Errors
-    /// [`PeerError::Refused`].
     pub fn check_target(&self, target: RaftId) -> Result<(), PeerError> {
         if target == self.local.me {
             return Ok(());
@@ -158,10 +155,7 @@ impl InboundRpcHandler {
         })
     }
 
-    /// Proposes changes on behalf of a follower.
-    ///
-    /// # Errors
-    /// [`PeerError`]; after `Refused` and `NoSpace` nothing was written.
+    /// Proposes changes on behalf of a follower. Fails with [`PeerError`]; after `Refused` and `NoSpace` nothing was written.
     pub fn propose(
         &self,
         mut request: ProposeRequest,
@@ -210,9 +204,6 @@ impl InboundRpcHandler {
     }
 
     /// Returns the Raft log index that a manager must have applied before it serves a linearizable read.
-    ///
-    /// # Errors
-    /// [`PeerError::Refused`] where this member does not lead or has no quorum.
     pub fn read_index(&self) -> BoxFuture<'_, Result<u64, PeerError>> {
         Box::pin(async move {
             let refused = || PeerError::Refused("this manager is not the leader".to_owned());

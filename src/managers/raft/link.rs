@@ -30,7 +30,6 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Creates the transport to other members over the pool of gRPC channels.
-#[must_use]
 pub fn grpc_transport(env: Env, channels: ManagerChannelPool) -> Arc<dyn PeerTransport> {
     Arc::new(GrpcTransport { env, channels })
 }

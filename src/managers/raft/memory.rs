@@ -32,7 +32,6 @@ struct InMemoryReplica {
 
 impl Store {
     /// A store that lives in memory and always leads, in term 1. For tests.
-    #[must_use]
     pub fn in_memory(env: Env) -> Self {
         Self::in_memory_with_latency(env, Duration::ZERO)
     }
@@ -45,7 +44,6 @@ impl Store {
     }
 
     /// An in-memory store that begins with a state, as after a restore. For tests.
-    #[must_use]
     pub fn in_memory_with_state(env: Env, state: State) -> Self {
         let leader = (RaftId(1), SocketAddr::from((Ipv4Addr::LOCALHOST, 2377)));
         let leadership = Leadership { term: TERM, leader: Some(leader), is_self: true };
@@ -56,7 +54,6 @@ impl Store {
 
     /// An in-memory store that reports the given leadership but accepts proposals as a leader does.
     /// For tests.
-    #[must_use]
     pub fn in_memory_with_leadership(env: Env, leadership: Leadership) -> Self {
         Self::new(Arc::new(InMemoryReplica::new(env, leadership, Duration::ZERO)))
     }

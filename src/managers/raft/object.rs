@@ -16,41 +16,28 @@ pub trait Protobuf: Sized {
     /// The generated type.
     type Message;
 
-    /// Converts to the message.
     fn to_message(&self) -> Self::Message;
 
-    /// Converts from the message.
-    ///
-    /// # Errors
-    /// If a field is missing or invalid, or has a value that this release does not know.
     fn from_message(message: Self::Message) -> Result<Self, DecodeError>;
 }
 
 /// Encodes a change of the cluster state for the Raft log.
-#[must_use]
 pub fn encode_change(change: &Change) -> Vec<u8> {
     change.to_message().encode_to_vec()
 }
 
 /// Decodes a change of the cluster state from the Raft log.
-///
-/// # Errors
-/// When the bytes are not a change that this release supports.
 pub fn decode_change(bytes: &[u8]) -> Result<Change, DecodeError> {
     let message = types::Change::decode(bytes);
     Change::from_message(message.map_err(|error| invalid_field("change", error.to_string()))?)
 }
 
 /// Encodes an object of the cluster state, such as a service, for a Raft snapshot.
-#[must_use]
 pub fn encode_object(object: &Object) -> Vec<u8> {
     object.to_message().encode_to_vec()
 }
 
 /// Decodes an object of the cluster state, such as a service, from a Raft snapshot.
-///
-/// # Errors
-/// When the bytes are not an object that this release supports.
 pub fn decode_object(bytes: &[u8]) -> Result<Object, DecodeError> {
     let message = types::Object::decode(bytes);
     Object::from_message(message.map_err(|error| invalid_field("object", error.to_string()))?)
@@ -289,7 +276,6 @@ fn kind_named(name: &str) -> &'static str {
 }
 
 /// Converts the reason why a proposal was rejected to its message.
-#[must_use]
 pub fn encode_rejection(rejection: &Rejection) -> types::Rejection {
     let about = |number: u32, kind: &str, name: &str| types::Rejection {
         kind: number,
@@ -317,7 +303,6 @@ pub fn encode_rejection(rejection: &Rejection) -> types::Rejection {
 
 /// Decodes the reason why a proposal was rejected. An unknown kind of reason, from a newer release, is decoded as a
 /// generic rejection.
-#[must_use]
 pub fn decode_rejection(it: types::Rejection) -> Rejection {
     let kind = kind_named(&it.object);
     match it.kind {

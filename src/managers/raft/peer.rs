@@ -78,9 +78,6 @@ pub enum PeerError {
 #[async_trait]
 pub trait PeerTransport: Send + Sync + Debug {
     /// Requests a vote.
-    ///
-    /// # Errors
-    /// [`PeerError`], as for all other calls.
     async fn vote(&self, to: RaftPeer, payload: Bytes, limit: Duration)
     -> Result<Bytes, PeerError>;
 
@@ -115,10 +112,8 @@ pub trait PeerTransport: Send + Sync + Debug {
         limit: Duration,
     ) -> Result<Bytes, PeerError>;
 
-    /// Forwards a proposal to the leader.
-    ///
-    /// # Errors
-    /// [`PeerError`]; after `Unreachable`, `Refused` and `NoSpace` nothing was written.
+    /// Forwards a proposal to the leader. Fails with [`PeerError`]; after `Unreachable`, `Refused` and `NoSpace` nothing was
+    /// written.
     async fn propose(
         &self,
         to: RaftPeer,

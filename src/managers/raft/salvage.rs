@@ -55,7 +55,6 @@ pub struct SalvagedState {
 /// Returns the epoch for a Raft group that a restore or recovery creates: a number that serves both as the group's first
 /// term and as its first member's Raft ID. The epoch is derived from the time `now`, and is always greater than `term`,
 /// the old group's highest term.
-#[must_use]
 pub fn epoch(now: Timestamp, term: u64) -> u64 {
     let by_clock = (now.0 / 1_000_000_000).saturating_mul(EPOCH_STEP);
     let by_term = (term / EPOCH_STEP + 1).saturating_mul(EPOCH_STEP);
@@ -63,10 +62,7 @@ pub fn epoch(now: Timestamp, term: u64) -> u64 {
 }
 
 /// Recovers the cluster state from a Raft member's data directory, without changing the directory. No other process may
-/// use the directory meanwhile.
-///
-/// # Errors
-/// [`Error`]; a damaged directory cannot be salvaged.
+/// use the directory meanwhile. Fails with [`Error`]; a damaged directory cannot be salvaged.
 pub async fn salvage(
     settings: &RaftSettings,
     env: &Env,
@@ -111,9 +107,6 @@ async fn replay(
 /// Creates the data directory for the only member of a new Raft group, from a cluster state and changes to that state.
 /// The member's Raft ID must be a value returned by [`epoch`], which is also the group's first term. Anything in the
 /// directory, such as the remains of an interrupted attempt, is removed.
-///
-/// # Errors
-/// When the changes do not fit the state, or the disk fails.
 pub async fn seed_new_group(
     settings: &RaftSettings,
     env: &Env,

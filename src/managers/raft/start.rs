@@ -38,10 +38,8 @@ const HEARTBEAT_DEADLINE_INTERVALS: u32 = 2;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts a member from the content of its directory. A member with an empty directory waits until a leader adds it, or
-/// for [`RaftMemberHandle::bootstrap`].
-///
-/// # Errors
-/// [`Error`]; after [`Error::Corrupt`] this member must not be started again with this directory.
+/// for [`RaftMemberHandle::bootstrap`]. Fails with [`Error`]; after [`Error::Corrupt`] this member must not be started again
+/// with this directory.
 pub async fn start(
     settings: RaftSettings,
     env: Env,

@@ -16,9 +16,6 @@ use self::sled_log::SledLogStorage;
 /// Opens the Raft log in a directory of a device, or creates it, and reads all of it once to detect damage. The sled format keeps
 /// two copies of the log, a write-ahead journal and a database. If they differ, `is_complete`, which checks that a copy has all
 /// acknowledged entries, decides which one is used.
-///
-/// # Errors
-/// If another process uses the log, if it is damaged, or on an I/O error.
 pub fn open(
     device: &dyn StorageDevice,
     dir: &Path,

@@ -140,53 +140,44 @@ impl Store {
     }
 
     /// The monitor that tells whether nodes have seen a later state than this manager's.
-    #[must_use]
     pub const fn freshness(&self) -> &FreshnessMonitor {
         &self.freshness
     }
 
     /// The newest state that this manager has applied. The leader's state may be newer.
-    #[must_use]
     pub fn view(&self) -> View {
         self.replica.views().borrow().clone()
     }
 
     /// Returns a watch channel with the newest cluster state. Entries that are applied together cause one update.
-    #[must_use]
     pub fn watch(&self) -> watch::Receiver<View> {
         self.replica.views()
     }
 
     /// Subscribes to the events of each applied entry. A slow reader misses events and gets `RecvError::Lagged`.
-    #[must_use]
     pub fn events(&self) -> broadcast::Receiver<Arc<Vec<Event>>> {
         self.replica.events()
     }
 
     /// Like [`Self::events`], but the first caller also gets the events since the store was opened.
-    #[must_use]
     pub fn events_with_backlog(&self) -> EventBacklog {
         let from_now = || EventBacklog { events: self.events(), after: self.view().clock };
         self.replica.take_event_backlog().unwrap_or_else(from_now)
     }
 
     /// Returns a watch channel with the current leader.
-    #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.replica.leadership()
     }
 
     /// On the leader, how far cluster time was behind the wall clock at the last entry.
-    #[must_use]
     pub fn clock_lag(&self) -> Duration {
         self.replica.clock_lag()
     }
 
     /// Proposes changes to the cluster state, atomically, through the current Raft leader. Returns when this manager has
-    /// applied them, so that the caller reads its own write. The returned revision is the index of the Raft log entry.
-    ///
-    /// # Errors
-    /// [`ProposeError`]; after `Unknown` the changes may yet take effect.
+    /// applied them, so that the caller reads its own write. The returned revision is the index of the Raft log entry. Fails
+    /// with [`ProposeError`]; after `Unknown` the changes may yet take effect.
     pub async fn propose(
         &self,
         request: Option<RequestId>,
@@ -197,11 +188,8 @@ impl Store {
     }
 
     /// Proposes changes only if this manager is the leader in the given Raft term, as the orchestrator's and scheduler's
-    /// changes require. The log entry's timestamp is no earlier than `at`, the time at which the changes were computed.
-    ///
-    /// # Errors
-    /// `NotLeader` if this manager does not lead in `term`, and nothing was written; else as
-    /// [`Self::propose`].
+    /// changes require. The log entry's timestamp is no earlier than `at`, the time at which the changes were computed. Fails
+    /// with `NotLeader` if this manager does not lead in `term`, and nothing was written; else as [`Self::propose`].
     pub async fn propose_in_term(
         &self,
         ProposalOrigin { term, at }: ProposalOrigin,
@@ -215,9 +203,6 @@ impl Store {
 
     /// Performs a linearizable read: returns a cluster state that includes every entry committed before the call (Raft
     /// §6.4).
-    ///
-    /// # Errors
-    /// Fails if no quorum responds within the deadline.
     pub async fn read_index(&self, deadline: Duration) -> Result<View, ReadError> {
         self.replica.read_index(deadline).await
     }

@@ -16,34 +16,29 @@ use super::{AgentHandle, describe};
 
 impl AgentHandle {
     /// The tasks and related objects that the managers have assigned to this node.
-    #[must_use]
     pub fn assignments(&self) -> watch::Receiver<Arc<AssignmentSet>> {
         self.shared.assignments.subscribe()
     }
 
     /// The assignments as this node's DNS and load balancing use them: with the results of its own probes of nodes that
     /// the managers do not hear.
-    #[must_use]
     pub fn routes(&self) -> watch::Receiver<Arc<AssignmentSet>> {
         self.shared.routes.subscribe()
     }
 
     /// Watches whether this node is waiting for a manager to resend the reverse proxy's TLS certificates. The stored
     /// copies cannot be decrypted after a reboot.
-    #[must_use]
     pub fn are_certificates_pending(&self) -> watch::Receiver<bool> {
         self.shared.are_certificates_pending.subscribe()
     }
 
     /// Watches whether each task of this node can serve requests. This local result is more recent than the task's state
     /// in the cluster. A task without an entry has not been inspected yet.
-    #[must_use]
     pub fn local(&self) -> watch::Receiver<Arc<BTreeMap<TaskId, bool>>> {
         self.shared.local.subscribe()
     }
 
     /// Watches the list of managers that a manager last sent. A manager address from the settings has no node ID.
-    #[must_use]
     pub fn managers(&self) -> watch::Receiver<Vec<(NodeId, SocketAddr)>> {
         self.shared.managers.subscribe()
     }
@@ -57,7 +52,6 @@ impl AgentHandle {
     }
 
     /// Watches the address of this node that the managers have committed; `None` until they have acknowledged it.
-    #[must_use]
     pub fn committed_address(&self) -> watch::Receiver<Option<IpAddr>> {
         self.shared.committed_addr.subscribe()
     }
@@ -76,14 +70,12 @@ impl AgentHandle {
 
     /// Watches the role (manager or worker) that this node would get by renewing its certificate; `None` until a manager
     /// has sent the role.
-    #[must_use]
     pub fn role(&self) -> watch::Receiver<Option<Role>> {
         self.shared.role.subscribe()
     }
 
     /// The digest of the root CA certificates that the managers require this node to trust, and that the node would
     /// receive by renewing its certificate; `None` until a manager has sent the digest.
-    #[must_use]
     pub fn desired_trust(&self) -> watch::Receiver<Option<[u8; 32]>> {
         self.shared.desired_trust.subscribe()
     }
@@ -94,19 +86,16 @@ impl AgentHandle {
     }
 
     /// The manager to which the agent is connected; `None` while it has no session.
-    #[must_use]
     pub fn connected(&self) -> watch::Receiver<Option<SocketAddr>> {
         self.shared.connected.subscribe()
     }
 
     /// Whether the managers report that this node is no longer in the cluster.
-    #[must_use]
     pub fn removed(&self) -> watch::Receiver<bool> {
         self.shared.removed.subscribe()
     }
 
     /// Whether the managers have refused this host because another one is connected as the same node.
-    #[must_use]
     pub fn is_duplicate(&self) -> bool {
         *self.shared.is_duplicate.borrow()
     }
@@ -134,7 +123,6 @@ impl AgentHandle {
     }
 
     /// Why the node's reverse proxy serves no requests although there are routes; `None` if it works.
-    #[must_use]
     pub fn proxy_error(&self) -> Option<String> {
         self.shared.proxy_status.borrow().error.clone()
     }
@@ -152,25 +140,21 @@ impl AgentHandle {
     }
 
     /// The number of this agent's tasks in each state.
-    #[must_use]
     pub fn task_counts(&self) -> BTreeMap<TaskState, usize> {
         self.shared.task_counts()
     }
 
     /// Resources that the tasks of each service have used on this node since this process started.
-    #[must_use]
     pub fn usage(&self) -> Arc<BTreeMap<String, Usage>> {
         Arc::clone(&self.shared.usage.borrow())
     }
 
     /// Request counters of this node's reverse proxy since this process started.
-    #[must_use]
     pub fn traffic(&self) -> Arc<ProxyTraffic> {
         Arc::clone(&self.shared.traffic.borrow())
     }
 
     /// The description that this node reports to the managers.
-    #[must_use]
     pub fn describe(&self) -> Description {
         let known = self.shared.description.borrow().clone();
         known.unwrap_or_else(|| describe::machine(&self.deps.env))

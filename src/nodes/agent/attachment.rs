@@ -31,7 +31,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 impl AgentHandle {
     /// Watches the network namespaces, by address, of the containers that bypass the engine's DNS server.
-    #[must_use]
     pub fn engine_resolvers(&self) -> watch::Receiver<BTreeMap<IpAddr, PathBuf>> {
         self.shared.engine_resolvers.subscribe()
     }

@@ -38,9 +38,6 @@ const STORE_DIRECTORY: &str = "blobs";
 
 /// Removes the agent's data directory when its node leaves a cluster, except for the blobs that the node holds. Restoring a
 /// backup makes all former managers leave and join again, and they may have the only copies of the cluster's images.
-///
-/// # Errors
-/// Fails if a file cannot be listed or removed.
 pub fn remove_data_except_held_blobs(data_dir: &Path) -> std::io::Result<()> {
     let store = data_dir.join(STORE_DIRECTORY);
     let held = store.join(store::BlobRetention::Held.directory());

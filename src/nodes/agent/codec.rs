@@ -23,7 +23,6 @@ pub(super) fn report(task: TaskId, status: &TaskStatus) -> TaskReport {
     TaskReport { task: task.encode(), status: Some(status.into()) }
 }
 
-/// Encodes a task's status.
 pub(super) fn encode_status(task: TaskId, status: &TaskStatus) -> Vec<u8> {
     report(task, status).encode_to_vec()
 }

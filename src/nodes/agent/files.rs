@@ -54,9 +54,6 @@ impl TaskFiles {
     }
 
     /// Writes the secret, config and `resolv.conf` files of a task, and overwrites files that exist.
-    ///
-    /// # Errors
-    /// An error of the kind [`io::ErrorKind::InvalidInput`] if the spec, a secret or a config is invalid.
     pub(super) fn write(
         &self,
         inputs: &TaskRunnerInputs,
@@ -108,7 +105,6 @@ impl TaskFiles {
     }
 }
 
-/// Writes the files of one of a task's containers.
 fn write_container_files(
     inputs: &TaskRunnerInputs,
     plan: &ContainerCreationInput,

@@ -13,9 +13,6 @@ use super::subpaths::open_beneath;
 
 /// Creates the missing host directories or file of a bind mount's source, if the mount's options request that, and then
 /// validates the source.
-///
-/// # Errors
-/// The reason why the source cannot be mounted, as text for users.
 pub(super) fn create(mount: &HostPathMount) -> Result<(), String> {
     let root = Path::new(&mount.root);
     let created = match mount.kind {
@@ -30,9 +27,6 @@ pub(super) fn create(mount: &HostPathMount) -> Result<(), String> {
 }
 
 /// Checks that the source of a bind mount has the required type, and that its subpath stays inside its directory.
-///
-/// # Errors
-/// The reason why the source cannot be mounted, as text for users.
 pub(super) fn check(mount: &HostPathMount, if_missing: MissingSubpathPolicy) -> Result<(), String> {
     let HostPathMount { root, subpath, .. } = mount;
     let found = fs::metadata(root).map_err(|error| {

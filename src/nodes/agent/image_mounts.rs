@@ -62,10 +62,8 @@ impl ImageMountStore {
         self.image_dir(image).try_exists()
     }
 
-    /// Unpacks the only layer of a leased image, unless another task has done so meanwhile.
-    ///
-    /// # Errors
-    /// An error of the kind [`io::ErrorKind::InvalidData`] if the layer cannot be mounted on any node.
+    /// Unpacks the only layer of a leased image, unless another task has done so meanwhile. Fails with an error of the kind
+    /// [`io::ErrorKind::InvalidData`] if the layer cannot be mounted on any node.
     pub(super) fn unpack(
         &self,
         image: ContentDigest,

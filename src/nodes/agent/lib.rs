@@ -174,9 +174,6 @@ pub struct AgentHandle {
 }
 
 /// Starts an agent, which applies the assignments in its journal at once, whether or not a manager is reachable.
-///
-/// # Errors
-/// When the journal or a directory cannot be created or read.
 pub async fn start(
     settings: AgentSettings,
     deps: AgentDependencies,

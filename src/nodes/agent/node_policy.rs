@@ -68,7 +68,6 @@ pub(super) async fn host_path_volumes(
 impl NodeAdmissionPolicyEnforcer {
     /// Creates the node policy from the configured rules and the paths that no container may mount, whatever the rules
     /// permit.
-    #[must_use]
     pub fn new(policy: SpecPolicy, private: &[PathBuf], socket: &Path) -> Self {
         let spelled = |path: &Path| path.to_str().and_then(normalise);
         let private = private.iter().filter_map(|path| spelled(path)).collect();
@@ -94,15 +93,11 @@ impl NodeAdmissionPolicyEnforcer {
     }
 
     /// A node policy that permits everything that the cluster's policy permits.
-    #[must_use]
     pub fn permissive() -> Self {
         Self::new(SpecPolicy::everything(), &[], Path::new(""))
     }
 
     /// Checks whether managers may access the engine's API directly, apart from assigning tasks.
-    ///
-    /// # Errors
-    /// The reason for a refusal, as text for users.
     pub(super) fn permits_engine(&self) -> Result<(), String> {
         if self.policy.docker_socket {
             return Ok(());
@@ -114,9 +109,6 @@ impl NodeAdmissionPolicyEnforcer {
 
     /// Checks whether backups of volumes may be read or written at a path of this node. Blocks, since
     /// it follows links on the disk.
-    ///
-    /// # Errors
-    /// The reason for a refusal, as text for users.
     pub(super) fn permits_backups(&self, path: &str, access: MountAccess) -> Result<(), String> {
         let checked = self.check_bind_source(path, access, AllowedMountPaths::AsJudged);
         checked.map_err(|reason| {
@@ -125,9 +117,6 @@ impl NodeAdmissionPolicyEnforcer {
     }
 
     /// Checks whether a container may be created. Blocks, since it follows links on the disk.
-    ///
-    /// # Errors
-    /// The reason for a refusal, as text for `service ps`.
     pub(super) fn check(
         &self,
         plan: &ContainerCreationInput,
@@ -160,9 +149,6 @@ impl NodeAdmissionPolicyEnforcer {
 
     /// Creates the missing host paths of those bind mounts of a task whose options request it. [`Self::check`] must have
     /// passed. Blocks the calling thread.
-    ///
-    /// # Errors
-    /// The reason why a source cannot be created, as text for `service ps`.
     pub(super) fn create_host_paths(
         &self,
         plan: &ContainerCreationInput,

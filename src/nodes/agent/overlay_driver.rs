@@ -24,10 +24,8 @@ pub enum ProbeOutcome {
 #[async_trait]
 pub trait OverlayDriver: Send + Sync + Debug {
     /// Reconciles the overlay tunnels and firewall rules with this node's assignments (`set`). Tasks on this node that
-    /// cannot serve requests, according to `local`, are left out of load balancing. The bridges must exist already.
-    ///
-    /// # Errors
-    /// A message for users; all changes that were possible have been applied.
+    /// cannot serve requests, according to `local`, are left out of load balancing. The bridges must exist already. Fails with
+    /// a message for users; all changes that were possible have been applied.
     async fn apply(
         &self,
         set: &AssignmentSet,
@@ -105,9 +103,6 @@ pub trait OverlayDriver: Send + Sync + Debug {
     }
 
     /// Removes all tunnels and rules of the cluster.
-    ///
-    /// # Errors
-    /// The same errors as [`Self::apply`].
     async fn teardown(&self) -> Result<(), swarm_overlay::Error>;
 }
 

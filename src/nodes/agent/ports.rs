@@ -21,9 +21,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connects to a port of a task: at the task's address in its first network, or else, if the manager permits it, on the
 /// container's loopback interface.
-///
-/// # Errors
-/// The reason, as a message for users.
 pub(super) async fn open(
     shared: &SharedState,
     env: &Env,
@@ -72,9 +69,6 @@ async fn connect(env: &Env, addr: SocketAddr) -> Result<TcpStream, String> {
 
 /// Relays a connection. If the tunnel or this process is lost, the task gets a TCP reset instead of a regular end of
 /// stream.
-///
-/// # Errors
-/// When either side aborts the connection.
 pub(super) async fn relay(tunnel: Tunnel, mut port: TcpStream) -> Result<(), TunnelError> {
     let broken = |error: std::io::Error| TunnelError::Broken(error.to_string());
     port.set_zero_linger().map_err(broken)?;

@@ -111,9 +111,6 @@ impl<'a, C: SessionClient> Reconnector<'a, C> {
     }
 
     /// Runs one round of attempts after a pause, and returns the session with the first manager that accepts the node.
-    ///
-    /// # Errors
-    /// If no manager has accepted it yet.
     pub async fn connect(&mut self) -> AttemptOutcome<'a, C> {
         self.round_started_at = self.env.clock.instant().after(self.pause);
         let outcome = self.run_round().await;

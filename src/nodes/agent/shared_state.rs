@@ -428,9 +428,6 @@ impl SharedState {
     }
 
     /// Writes a journal entry and waits until it is on disk.
-    ///
-    /// # Errors
-    /// A message for users if the entry could not be written.
     pub(super) async fn write(&self, entry: JournalEntry) -> Result<(), String> {
         let (done, written) = oneshot::channel();
         let ended = || "the agent is stopping".to_owned();

@@ -91,7 +91,6 @@ fn one(index: u64, desired: TaskState, spec: &Value) -> (TaskId, AssignmentSet) 
     (task.id, set(index, &[(task, spec.clone())]))
 }
 
-/// A node with a manager and a running task.
 async fn running(world: &TestNode) -> (AgentRun, FakeManager, TaskId) {
     let mut life = world.start().await;
     let mut manager = life.manager().await;

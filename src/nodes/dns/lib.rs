@@ -93,16 +93,12 @@ pub struct DnsServerHandle {
 
 impl DnsServerHandle {
     /// The port that the server listens on.
-    #[must_use]
     pub const fn port(&self) -> u16 {
         self.port
     }
 }
 
 /// Binds the DNS server's sockets and serves queries in the background until the given cancellation scope ends.
-///
-/// # Errors
-/// When the port cannot be opened.
 pub async fn start(
     settings: DnsServerSettings,
     env: Env,
@@ -137,15 +133,12 @@ pub async fn start(
 }
 
 /// Returns the addresses of this host's name servers, which the subnets of task networks must not contain.
-#[must_use]
 pub fn host_servers() -> Vec<IpAddr> {
     upstream::host_servers()
 }
 
-/// Checks that the DNS server could bind its sockets now.
-///
-/// # Errors
-/// When the port is still in use after one second, which is the time that a stopping server may need to release it.
+/// Checks that the DNS server could bind its sockets now. Fails when the port is still in use after one second, which is the
+/// time that a stopping server may need to release it.
 pub async fn probe(port: u16, env: &Env) -> Result<(), Error> {
     let deadline = env.clock.instant().after(PORT_RELEASE_TIMEOUT);
     loop {
@@ -175,7 +168,6 @@ impl NodeDnsRecords {
 
     /// Returns the addresses that a name (lower case) resolves to when the node itself is the DNS client; `None` if the
     /// cluster has no such name.
-    #[must_use]
     pub fn addresses(&self, name: &str) -> Option<BTreeSet<IpAddr>> {
         let view = self.zone.view(Ipv4Addr::LOCALHOST.into())?;
         view.entry(name).map(|entry| entry.addresses)

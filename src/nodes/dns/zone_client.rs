@@ -66,7 +66,6 @@ pub struct PublicZoneClient {
 
 impl PublicZoneClient {
     /// Creates a client that uses `resolvers` for recursive queries, by default those of the host.
-    #[must_use]
     pub fn new(env: &Env, resolvers: Option<Vec<SocketAddr>>) -> Self {
         let configured = resolvers.clone().unwrap_or_default();
         let upstream = UpstreamForwarder::new(env.clone(), resolvers);
@@ -74,9 +73,6 @@ impl PublicZoneClient {
     }
 
     /// Sets the primary name server, to which updates are sent.
-    ///
-    /// # Errors
-    /// When the server's name cannot be resolved.
     pub async fn with_server(mut self, host: &str, port: u16) -> Result<Self, String> {
         let found =
             self.env.clock.timeout(QUERY_TIMEOUT * 2, tokio::net::lookup_host((host, port)));
@@ -116,9 +112,6 @@ impl PublicZoneClient {
     }
 
     /// Adds or removes a record at the primary name server.
-    ///
-    /// # Errors
-    /// When the server is unreachable or rejects the update.
     pub async fn change(
         &self,
         record: &TxtRecord,

@@ -10,7 +10,6 @@ use super::{OverlayHandle, RejectedFlow, nfnetlink, policy, rules};
 impl OverlayHandle {
     /// Returns the number of connections that this node has load-balanced to each service since the nftables counters
     /// were created. Blocks briefly.
-    #[must_use]
     pub fn connections_by_service(&self) -> BTreeMap<ServiceId, u64> {
         let mut sums = BTreeMap::new();
         for (name, count) in nfnetlink::counters("swarm").unwrap_or_default() {
@@ -23,7 +22,6 @@ impl OverlayHandle {
 
     /// Returns the number of tracked connections to the addresses in `to`, by client and server address. Blocks while the
     /// kernel lists all tracked connections.
-    #[must_use]
     pub fn connections_to(
         &self,
         to: &BTreeSet<Ipv4Addr>,
@@ -42,7 +40,6 @@ impl OverlayHandle {
     }
 
     /// Returns the number of packets that the network policy has rejected in the last hour, by flow. Blocks briefly.
-    #[must_use]
     pub fn refused(&self) -> BTreeMap<RejectedFlow, u64> {
         let mut filter = nfnetlink::NetfilterSocket::default();
         let elements = filter.elements(rules::TABLE, "refused").unwrap_or_default();

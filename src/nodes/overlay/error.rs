@@ -35,7 +35,6 @@ pub enum Error {
         /// The name of the overlay network whose bridge is missing.
         network: String,
     },
-    /// No interface of the node has the node's address.
     #[error(
         "no interface of this node has its address {addr}: restore that address, or leave the \
          host exactly one other address, which the node then adopts automatically"

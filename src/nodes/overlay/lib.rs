@@ -195,9 +195,6 @@ struct AppliedNetworkState {
 }
 
 /// Opens the connection to the kernel and reads its state; changes nothing yet.
-///
-/// # Errors
-/// When the kernel cannot be reached or its state cannot be read.
 pub async fn start(
     settings: OverlaySettings,
     env: Env,
@@ -252,10 +249,7 @@ impl OverlayHandle {
     /// Reconciles the kernel's network interfaces, neighbour and forwarding entries, and rules with the assignments that
     /// the managers sent to this node. Tasks that the health map `local` marks as unhealthy (`false`) get no new
     /// connections. Idempotent; called after each change, and regularly with [`NetworkReconcileScope::Kernel`]. The
-    /// container engine's bridges (`ov<VNI>`) must exist already.
-    ///
-    /// # Errors
-    /// The first error; the other changes are still made.
+    /// container engine's bridges (`ov<VNI>`) must exist already. Fails with the first error; the other changes are still made.
     pub async fn apply(
         &self,
         set: &AssignmentSet,
@@ -320,7 +314,6 @@ impl OverlayHandle {
     }
 
     /// Watches the assignments that were last applied to the kernel completely; empty before the first.
-    #[must_use]
     pub fn applied_assignments(&self) -> watch::Receiver<AssignmentSet> {
         self.inner.applied.subscribe()
     }
@@ -352,14 +345,12 @@ impl OverlayHandle {
     }
 
     /// Returns the status of this node's WireGuard tunnel.
-    #[must_use]
     pub fn tunnel(&self) -> TunnelEndpoint {
         self.inner.underlay.status()
     }
 
     /// Returns the VXLAN identifiers of the networks in which the last reconciliation found containers with unknown IP
     /// addresses.
-    #[must_use]
     pub fn unresolved_vnis(&self) -> BTreeSet<u32> {
         self.inner
             .state
@@ -377,23 +368,19 @@ impl OverlayHandle {
     }
 
     /// The addresses of this host's interfaces, without those of containers' networks.
-    #[must_use]
     pub fn addresses(&self) -> BTreeSet<IpAddr> {
         self.inner.outer.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Returns the MTU for containers: the MTU of the interface with the address `local`, minus 50 bytes (70 for IPv6) of
     /// VXLAN overhead. An interface MTU of 1500 is assumed if no interface has the address.
-    #[must_use]
     pub fn mtu(&self, local: IpAddr) -> u32 {
         let mtus = self.inner.mtus.lock().unwrap_or_else(PoisonError::into_inner);
         inner_mtu(mtus.get(&local).copied().unwrap_or(1500), local)
     }
 
-    /// Removes everything that the overlay has set up in the kernel; called when the node leaves the cluster.
-    ///
-    /// # Errors
-    /// The first error; the rest is still removed.
+    /// Removes everything that the overlay has set up in the kernel; called when the node leaves the cluster. Fails with the
+    /// first error; the rest is still removed.
     pub async fn teardown(&self) -> Result<(), Error> {
         let mut state = self.inner.state.lock().await;
         let OverlayState { port_proxy, env, scope, underlay, .. } = &*self.inner;

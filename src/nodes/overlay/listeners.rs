@@ -37,7 +37,6 @@ pub(super) fn ports_in_use(wanted: &BTreeSet<HostPort>) -> BTreeSet<HostPort> {
 }
 
 /// Returns the TCP listeners in the network namespace of a process; none if that cannot be inspected. Blocks briefly.
-#[must_use]
 pub fn tcp_listeners(pid: i64) -> Vec<SocketAddr> {
     let mut found = Vec::new();
     for (name, protocol, state) in SOCKET_TABLES.into_iter().filter(|it| it.1 == Protocol::Tcp) {
@@ -55,14 +54,12 @@ pub fn tcp_listeners(pid: i64) -> Vec<SocketAddr> {
 }
 
 /// Returns the TCP listeners of a process, unless one of them accepts connections to `wanted`. Blocks briefly.
-#[must_use]
 pub fn other_tcp_listeners(pid: i64, wanted: SocketAddr) -> Option<Vec<SocketAddr>> {
     let accepts =
         |it: &SocketAddr| *it == wanted || it.ip().is_unspecified() && it.port() == wanted.port();
     Some(tcp_listeners(pid)).filter(|all| !all.iter().any(accepts))
 }
 
-/// Whether a listener conflicts with a published port.
 pub(super) fn conflicts_with(listener: HostPort, published: HostPort) -> bool {
     let ((on, protocol, port), (at, ..)) = (listener, published);
     (protocol, port) == (published.1, published.2) && (on.is_none() || at.is_none() || on == at)

@@ -28,8 +28,7 @@ pub struct PacketDeadline {
 }
 
 impl PacketDeadline {
-    /// # Errors
-    /// When this process may not enter the namespace, or the kernel has no nftables.
+    /// Fails when this process may not enter the namespace, or the kernel has no nftables.
     pub fn open(namespace: File) -> io::Result<Self> {
         // A socket stays in the namespace in which it was opened.
         let thread = std::thread::Builder::new().spawn(move || {
@@ -41,10 +40,8 @@ impl PacketDeadline {
         Ok(Self { socket: Some(socket), has_table: false })
     }
 
-    /// Sets the time for which packets still pass; `None` lifts the limit.
-    ///
-    /// # Errors
-    /// When the kernel refuses the change. The namespace must then be opened again.
+    /// Sets the time for which packets still pass; `None` lifts the limit. Fails when the kernel refuses the change. The
+    /// namespace must then be opened again.
     pub fn set(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         let mut socket = self.socket.take().ok_or(io::ErrorKind::NotConnected)?;
         socket.commit(&match timeout {

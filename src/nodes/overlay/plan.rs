@@ -155,7 +155,6 @@ pub(super) fn vni_of(name: &str, prefix: &str) -> Option<u32> {
 }
 
 /// Returns the MTU inside a VXLAN tunnel, given the MTU `underlay` of the network that carries it.
-#[must_use]
 pub const fn inner_mtu(underlay: u32, local: IpAddr) -> u32 {
     // Ethernet 14, VXLAN 8, UDP 8, and IPv4 20 or IPv6 40.
     underlay.saturating_sub(if local.is_ipv4() { 50 } else { 70 })

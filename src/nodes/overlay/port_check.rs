@@ -35,9 +35,6 @@ pub fn run() -> ExitCode {
 
 /// Opens a socket that gets a copy of every UDP packet that passes the host's firewall, with its headers, including the
 /// packets for ports that are in use. The socket is for the address family of `address`.
-///
-/// # Errors
-/// When the process may not open raw sockets.
 pub fn raw_udp_receiver(address: IpAddr) -> io::Result<UdpSocket> {
     let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     Ok(socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Udp)?.into())

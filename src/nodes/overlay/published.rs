@@ -22,7 +22,6 @@ pub(super) type HostPort = (Option<IpAddr>, Protocol, u16);
 /// The ports that services publish on every node.
 #[derive(Debug, Default)]
 pub(super) struct PublishedPorts {
-    /// The destination of each published host port.
     pub(super) ports: BTreeMap<HostPort, PortDestination>,
     /// The same for ports that only other nodes serve, because this is no ingress node.
     pub(super) elsewhere: BTreeMap<HostPort, PortDestination>,
@@ -46,7 +45,6 @@ pub struct ReverseProxyPorts {
     pub https: u16,
 }
 
-/// The destination of a published port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PortDestination {
     /// The port is not forwarded, because another program on the host listens on it.
@@ -80,7 +78,6 @@ impl PublishedPorts {
         self.ports.get(port).or_else(|| self.elsewhere.get(port))
     }
 
-    /// Adds the ports that a service publishes.
     pub(super) fn add(&mut self, key: ServiceKey, local_service: &OverlayService) {
         for port in ports(&local_service.source) {
             let target = (port.protocol, port.target_port);
@@ -173,7 +170,6 @@ pub(super) fn ports(set: &EndpointSet) -> impl Iterator<Item = &PortConfig> {
     ports.filter(|it| it.publish_mode == PublishMode::Ingress && it.published_port != 0)
 }
 
-/// Returns the host port of a published port.
 pub(super) fn host_port(port: &PortConfig) -> HostPort {
     let host = port.host_ip.filter(|addr| addr.is_ipv4() && !addr.is_unspecified());
     (host, port.protocol, port.published_port)

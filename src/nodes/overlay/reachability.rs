@@ -31,9 +31,6 @@ const REPLY_TYPES: [u8; 2] = [0, 14];
 
 impl OverlayHandle {
     /// Probes an address from this node's gateway in the same network until it responds. Cancel-safe.
-    ///
-    /// # Errors
-    /// No probe can be sent, usually because the network's bridge does not exist.
     pub async fn ping(&self, own: Ipv4Addr, other: Ipv4Addr) -> io::Result<()> {
         let socket = open(own, other)?;
         for kind in REQUEST_TYPES.into_iter().cycle() {
@@ -47,7 +44,6 @@ impl OverlayHandle {
     }
 
     /// Returns the overlay addresses on other nodes to which this node has sent a new connection in the last seconds.
-    #[must_use]
     pub fn addresses_in_use(&self) -> BTreeSet<Ipv4Addr> {
         let nets = self.nets().clone();
         let mut filter = self.inner.set_reader.lock().unwrap_or_else(PoisonError::into_inner);

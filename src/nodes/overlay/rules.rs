@@ -49,7 +49,6 @@ pub(super) enum RulesetFragmentKey {
     VethPorts,
     /// The rule that rejects traffic to the address of a removed task.
     RemovedTask(Ipv4Addr),
-    /// The network policy of a service on a network.
     Policy(NetworkId, ServiceId),
     /// The default egress rules, which block protected destinations such as cloud metadata services.
     DefaultEgress,

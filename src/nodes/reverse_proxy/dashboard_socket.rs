@@ -27,9 +27,6 @@ pub struct DashboardConnection(UnixStream);
 
 impl DashboardConnection {
     /// Reads the address of the proxy's client, and returns it with the stream of HTTP that follows.
-    ///
-    /// # Errors
-    /// When the connection ends early, or does not name a client.
     pub async fn read_client(mut self) -> io::Result<(IpAddr, UnixStream)> {
         let client = proxy_protocol::read(&mut self.0).await?;
         let client = client.ok_or_else(|| io::Error::other("the proxy did not name its client"))?;

@@ -51,17 +51,11 @@ pub struct ReverseProxyListeners {
 
 impl ReverseProxyListeners {
     /// Opens the HTTP and HTTPS listening sockets on ephemeral ports of all addresses.
-    ///
-    /// # Errors
-    /// When a socket cannot be bound.
     pub fn open() -> std::io::Result<Self> {
         Ok(Self { http: Arc::new(listen()?), https: Arc::new(listen()?) })
     }
 
     /// Returns the local ports for HTTP and for HTTPS.
-    ///
-    /// # Errors
-    /// When a socket is not open.
     pub fn ports(&self) -> std::io::Result<[u16; 2]> {
         Ok([self.http.local_addr()?.port(), self.https.local_addr()?.port()])
     }
@@ -125,19 +119,16 @@ impl ReverseProxyHandle {
     /// Returns the Raft log position of the latest assignments that the proxy has fully applied. Assignments count as
     /// fully applied once the tasks that they removed have no requests in flight. The value is `None` while there are no
     /// routes.
-    #[must_use]
     pub fn applied_position(&self) -> watch::Receiver<Option<Position>> {
         self.applied_position.clone()
     }
 
     /// Watches the proxy's routes, its unhealthy tasks, and whether its process works.
-    #[must_use]
     pub fn status(&self) -> watch::Receiver<ProxyStatus> {
         self.status.clone()
     }
 
     /// The request metrics of all routes and services.
-    #[must_use]
     pub fn traffic(&self) -> watch::Receiver<Arc<ProxyTraffic>> {
         self.traffic.clone()
     }
@@ -150,7 +141,6 @@ impl ReverseProxyHandle {
 
 /// Starts supervising the reverse proxy process until the async task scope ends. The process itself keeps running after
 /// that.
-#[must_use]
 pub fn start(
     settings: ReverseProxySettings,
     env: Env,

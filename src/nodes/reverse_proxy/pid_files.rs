@@ -32,9 +32,6 @@ pub(super) fn record(run_dir: &Path, pid: u32) -> io::Result<()> {
 
 /// Lists a process that is not a proxy, but whose last argument is `front`. A daemon of version 0.7 takes it for an earlier
 /// proxy and ends it; later versions leave it alone.
-///
-/// # Errors
-/// When the list cannot be written.
 pub fn record_for_downgrade(run_dir: &Path, pid: u32) -> io::Result<()> {
     add_to_list(run_dir, pid, Signal::SIGKILL)
 }

@@ -116,7 +116,6 @@ pub struct DockerRuntime {
 }
 
 /// Creates the runtime without connecting, because the engine may start later.
-#[must_use]
 pub fn start(
     settings: DockerRuntimeSettings,
     env: Env,

@@ -162,9 +162,7 @@ pub(super) enum ExistingNetworkAction {
     Replace,
 }
 
-/// Compares an existing engine network with the desired configuration, and decides whether to keep or recreate it.
-///
-/// # Errors
+/// Compares an existing engine network with the desired configuration, and decides whether to keep or recreate it. Fails with
 /// [`Error::Permanent`] if the network is not the cluster's, or if it differs and is in use.
 pub(super) fn check_network(
     found: &NetworkInspect,

@@ -20,7 +20,6 @@ pub const PAUSE_CONTAINER: &str = "(network)";
 impl ContainerCreationInput {
     /// Returns the creation settings of all containers of a task, in the order in which they are created; the main
     /// container is the last.
-    #[must_use]
     pub fn parts(&self) -> Vec<Self> {
         let template = &self.spec.task_template;
         if !template.has_pause_container() {

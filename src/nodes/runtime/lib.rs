@@ -169,7 +169,6 @@ pub trait Runtime: Send + Sync + Debug {
     /// The tasks of this node that have containers, whatever their state.
     fn list(&self) -> BoxFuture<'_, Result<Vec<TaskId>, Error>>;
 
-    /// Inspects the container of a task.
     fn inspect(&self, task: TaskId) -> BoxFuture<'_, Result<Container, Error>>;
 
     /// Finds the container, running or not, that has the given IP address in one of the engine's networks.
@@ -312,7 +311,6 @@ pub trait Runtime: Send + Sync + Debug {
     /// another driver.
     fn volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Labels>, Error>>;
 
-    /// All volumes of the engine.
     fn volumes(&self) -> BoxFuture<'_, Result<Vec<EngineVolume>, Error>> {
         Box::pin(async move { Ok(Vec::new()) })
     }
@@ -358,7 +356,6 @@ pub trait Runtime: Send + Sync + Debug {
         Box::pin(async move { Err(Error::Missing) })
     }
 
-    /// Whether the container with this ID is paused.
     fn is_container_paused<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move { Ok(false) })
     }

@@ -72,7 +72,6 @@ impl Default for FakeRuntime {
 
 impl FakeRuntime {
     /// Creates an engine that is available and has the image `busybox:latest`.
-    #[must_use]
     pub fn new() -> Self {
         let inner = FakeRuntimeState {
             images: BTreeSet::from(["busybox:latest".to_owned()]),
@@ -105,7 +104,6 @@ impl FakeRuntime {
     }
 
     /// How often the fake engine was asked to describe itself, a call that is expensive for a real engine.
-    #[must_use]
     pub fn descriptions(&self) -> usize {
         self.lock().descriptions
     }
@@ -165,7 +163,6 @@ impl FakeRuntime {
     }
 
     /// All containers, whether or not the engine is available.
-    #[must_use]
     pub fn containers(&self) -> Vec<Container> {
         self.lock().containers.values().map(|entry| entry.container.clone()).collect()
     }
@@ -209,13 +206,11 @@ impl FakeRuntime {
     }
 
     /// The calls that the fake engine has recorded so far.
-    #[must_use]
     pub fn calls(&self) -> Vec<RecordedEngineCall> {
         self.lock().calls.clone()
     }
 
     /// The networks that were created.
-    #[must_use]
     pub fn networks(&self) -> Vec<DesiredBridgeNetwork> {
         self.lock().networks.values().cloned().collect()
     }

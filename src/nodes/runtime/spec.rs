@@ -63,13 +63,11 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 const ENGINE_NETWORKS: [&str; 3] = ["host", "none", "bridge"];
 
 /// The name of the container that is created from a container plan.
-#[must_use]
 pub fn container_name(plan: &ContainerCreationInput) -> String {
     group::name(plan, &plan.part)
 }
 
 /// The engine's network that the spec names (`host`, `none`, `bridge`), if it names one.
-#[must_use]
 pub fn engine_network(spec: &swarm_domain::ServiceSpec) -> Option<&'static str> {
     let wanted = &spec.task_template.networks;
     ENGINE_NETWORKS.into_iter().find(|name| wanted.iter().any(|network| network.target == *name))
@@ -77,7 +75,6 @@ pub fn engine_network(spec: &swarm_domain::ServiceSpec) -> Option<&'static str> 
 
 /// The IP address at which this node reaches a task: its first cluster network address, or localhost with host
 /// networking. `None` if neither applies.
-#[must_use]
 pub fn address(task: &Task, spec: &swarm_domain::ServiceSpec) -> Option<IpAddr> {
     match engine_network(spec) {
         Some("host") => Some(Ipv4Addr::LOCALHOST.into()),
@@ -86,10 +83,8 @@ pub fn address(task: &Task, spec: &swarm_domain::ServiceSpec) -> Option<IpAddr> 
     }
 }
 
-/// Builds the body of the Docker Engine request that creates one of a task's containers.
-///
-/// # Errors
-/// [`Error::Permanent`] if a template or an option is invalid.
+/// Builds the body of the Docker Engine request that creates one of a task's containers. Fails with [`Error::Permanent`] if a
+/// template or an option is invalid.
 pub fn create_body(plan: &ContainerCreationInput) -> Result<ContainerCreateBody, Error> {
     let spec = &plan.spec.task_template.container_spec;
     let text = |text: &str| expand(text, plan).map_err(|error| permanent(&error));
@@ -314,7 +309,6 @@ fn networking(plan: &ContainerCreationInput) -> Option<NetworkingConfig> {
 }
 
 /// The engine's settings of a task in a network: its address and its MAC address.
-#[must_use]
 pub(super) fn endpoint(task: &Task, network: &DesiredBridgeNetwork) -> EndpointSettings {
     let addr = task.addresses.iter().map(|address| address.addr).find(|addr| match addr {
         std::net::IpAddr::V4(addr) => network.subnet.offset(*addr).is_some(),
@@ -352,7 +346,6 @@ fn port_bindings(plan: &ContainerCreationInput) -> Option<bollard::models::PortM
 }
 
 /// The host path of the API socket that a task gets in place of the engine's: that of its role, or else of its node.
-#[must_use]
 pub fn api_socket(plan: &ContainerCreationInput) -> Option<PathBuf> {
     let of_role = plan.spec.api_role().map(|role| socket(subpaths::run_directory(plan), role));
     of_role.or_else(|| plan.node_socket.clone())
@@ -394,7 +387,6 @@ pub fn secret_files(spec: &ContainerSpec) -> impl Iterator<Item = (&SecretRefere
 /// Returns the file names for a task's references to secrets or configs, in order. Each reference needs a file of its
 /// own, because the reference sets the file's owner and mode. The file name is the ID of the secret or config; further
 /// references to the same ID get a numeric suffix.
-#[must_use]
 pub fn file_names(ids: impl Iterator<Item = String>) -> Vec<String> {
     let mut seen = std::collections::BTreeMap::<String, usize>::new();
     ids.map(|id| {
@@ -474,7 +466,6 @@ fn options<T: DeserializeOwned>(extra: &Extra, name: &str) -> Result<Option<T>, 
 
 /// The task that a container or an event belongs to, by its labels: a service's task, or the network attachment task of a
 /// standalone container.
-#[must_use]
 pub(super) fn task_of<'a>(
     mut labels: impl Iterator<Item = (&'a String, &'a String)>,
 ) -> Option<TaskId> {

@@ -21,9 +21,6 @@ pub struct SecretsAndConfigs<'a> {
 }
 
 /// Expands the templates in a text with the values of a task.
-///
-/// # Errors
-/// [`InvalidTemplate`] for a field or function that does not exist, or braces that do not close.
 pub fn expand(text: &str, plan: &ContainerCreationInput) -> Result<String, InvalidTemplate> {
     if !text.contains("{{") {
         return Ok(text.to_owned());
@@ -33,9 +30,6 @@ pub fn expand(text: &str, plan: &ContainerCreationInput) -> Result<String, Inval
 
 /// Expands the templates in a value that users with the viewer role may not read, such as an environment variable's
 /// value. Errors show `name` instead of the value.
-///
-/// # Errors
-/// As [`expand`].
 pub fn expand_confidential(
     name: &str,
     value: &str,
@@ -45,9 +39,6 @@ pub fn expand_confidential(
 }
 
 /// The content of a task's secret or config file: the data, expanded if the data is a template.
-///
-/// # Errors
-/// As [`expand`], and if the template is not UTF-8 text.
 pub fn content<'d>(
     spec: &SecretOrConfigSpec,
     data: &'d [u8],

@@ -20,7 +20,6 @@ pub struct EngineVolume {
 
 impl EngineVolume {
     /// Whether the volume mounts a device, a share or a directory of the host.
-    #[must_use]
     pub fn has_device(&self) -> bool {
         self.options.get("device").is_some_and(|device| !device.is_empty())
     }

@@ -40,16 +40,11 @@ const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The path of the log file of a daemon in the background.
-#[must_use]
 pub(super) fn log_path(settings: &Settings) -> PathBuf {
     settings.state_dir.join("daemon.log")
 }
 
 /// Starts the supervisor process, which runs and restarts the daemon, in the background and returns.
-///
-/// # Errors
-/// When a daemon runs already, the state directory or the log cannot be written, or the process
-/// cannot start.
 pub(super) async fn detach(settings: &Settings, env: &Env) -> anyhow::Result<()> {
     let started = env.clock.instant();
     // If the socket accepts no connection, the other daemon is still starting, and its supervisor refuses a second one.
@@ -80,15 +75,11 @@ pub(super) async fn detach(settings: &Settings, env: &Env) -> anyhow::Result<()>
 }
 
 /// The path of the file with the supervisor's process id.
-#[must_use]
 pub(super) fn pid_path(settings: &Settings) -> PathBuf {
     settings.run_dir.join("daemon.pid")
 }
 
 /// Restarts the daemon until it exits without error, or until SIGTERM arrives.
-///
-/// # Errors
-/// When no daemon can be started, or another supervisor or daemon runs here.
 pub(super) async fn supervise(settings: &Settings, env: &Env) -> anyhow::Result<()> {
     let path = pid_path(settings);
     super::harden::shared_dir(&settings.run_dir)

@@ -97,16 +97,13 @@ struct DaemonCommand {
 }
 
 impl DaemonArgs {
-    /// Parses the daemon's command-line arguments; the first one is the program's name.
-    ///
-    /// # Errors
-    /// On wrong usage, and for `--help`, which clap prints and ends with status 0.
+    /// Parses the daemon's command-line arguments; the first one is the program's name. Fails on wrong usage, and for `--help`,
+    /// which clap prints and ends with status 0.
     pub fn read(arguments: Vec<OsString>) -> Result<Self, clap::Error> {
         DaemonCommand::try_parse_from(arguments).map(|program| program.args)
     }
 
     /// Returns the clap definition of `swarm daemon`, for the help and the shell completions of the whole program.
-    #[must_use]
     pub fn command() -> clap::Command {
         DaemonCommand::command().name("daemon").bin_name(Resettable::Reset)
     }
@@ -260,9 +257,6 @@ pub struct Settings {
 
 impl Settings {
     /// Combines flags, settings file and defaults.
-    ///
-    /// # Errors
-    /// When the file cannot be read or has an unknown or invalid key, or a path is not absolute.
     pub fn load(args: &DaemonArgs) -> anyhow::Result<Self> {
         let file = read_file(args.config.as_deref())?;
         let logs = file.raft_log.as_deref().map(str::parse::<LogStorageFormat>).transpose();

@@ -17,9 +17,6 @@ const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_EXTENSION: Duration = Duration::from_secs(60);
 
 /// Waits for the signal that stops the daemon.
-///
-/// # Errors
-/// When a signal handler cannot be installed.
 pub(super) async fn wait(env: &Env) -> anyhow::Result<ShutdownKind> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -20,9 +20,6 @@ pub(super) enum LogFormat {
 }
 
 /// Installs the global `tracing` subscriber. Directives in `filter` override the default log levels of dependencies.
-///
-/// # Errors
-/// When the filter is invalid, or a log is installed already.
 pub(super) fn install(filter: &str, format: LogFormat) -> anyhow::Result<()> {
     let filter = env_filter(filter)
         .map_err(|error| anyhow::anyhow!("invalid log filter {filter:?}: {error}"))?;

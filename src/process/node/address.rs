@@ -24,9 +24,6 @@ pub(super) struct HostAddress {
 }
 
 /// The addresses of this host's interfaces that are up, without loopback and link-local ones and those inside the tunnel.
-///
-/// # Errors
-/// When the kernel does not list the interfaces.
 pub(super) fn host_addresses() -> Result<Vec<HostAddress>, AddressError> {
     let all = getifaddrs().map_err(|error| {
         AddressError(format!("cannot read the addresses of this host: {error}"))
@@ -83,7 +80,6 @@ pub(super) struct AdvertisedInterface {
 }
 
 impl AdvertisedInterface {
-    /// Returns the interface of an address, if the host has that address.
     pub(super) fn of(addr: IpAddr, host: &[HostAddress]) -> Option<Self> {
         let held = host.iter().find(|it| it.addr == addr)?;
         let others = host.iter().map(|it| it.addr).filter(|it| *it != addr).collect();
@@ -145,10 +141,6 @@ impl AdvertisedAddress {
 
 /// Returns the address to advertise to other nodes: the one that the user gave or, if that is empty, the host's only
 /// address. The port is the listening port, unless the user gave another.
-///
-/// # Errors
-/// When the text names no interface of this host, or no address at which it can be reached, or the host has several addresses
-/// to choose from.
 pub(super) fn advertise(
     text: &str,
     host: &[HostAddress],
@@ -211,9 +203,6 @@ fn parse_advertised(
 
 /// Parses the data path address, which is the endpoint of this node's VXLAN tunnels. Returns `None` if the text is empty,
 /// which means that the advertised address is used.
-///
-/// # Errors
-/// When the text names no address or interface of this host.
 pub(super) fn data_path(text: &str, host: &[HostAddress]) -> Result<Option<IpAddr>, AddressError> {
     if text.is_empty() {
         return Ok(None);
@@ -230,9 +219,6 @@ pub(super) fn data_path(text: &str, host: &[HostAddress]) -> Result<Option<IpAdd
 }
 
 /// Parses the listen address. An empty text means all addresses and port 2377.
-///
-/// # Errors
-/// When the text names no address or interface.
 pub(super) fn listen(text: &str, host: &[HostAddress]) -> Result<SocketAddr, AddressError> {
     if text.is_empty() {
         return Ok(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), NODE_PORT));
@@ -246,9 +232,6 @@ pub(super) fn listen(text: &str, host: &[HostAddress]) -> Result<SocketAddr, Add
 }
 
 /// The address of this host that connections to `remote` come from.
-///
-/// # Errors
-/// When there is no route to `remote`.
 pub(super) async fn source_address_for(remote: SocketAddr) -> Result<IpAddr, AddressError> {
     // Connecting a UDP socket sends nothing; the kernel only chooses the source address.
     let any: IpAddr = match remote {

@@ -27,9 +27,6 @@ pub struct VerifiedBackup {
 }
 
 /// Verifies a backup and describes it. With the passphrase the whole content is checked, without it only the checksum.
-///
-/// # Errors
-/// When the file is not a backup, is damaged, or cannot be decrypted with the passphrase.
 pub fn verify_backup(file: &[u8], passphrase: Option<&[u8]>) -> anyhow::Result<VerifiedBackup> {
     let summary = match passphrase {
         Some(passphrase) => archive::read(file, passphrase)?.0,

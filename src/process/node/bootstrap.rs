@@ -57,9 +57,6 @@ pub struct NewClusterParameters {
 pub struct AddressPoolError(String);
 
 /// The address pools that the user gave, or Docker's default pool.
-///
-/// # Errors
-/// When a pool is not a valid network, overlaps with another, or cannot hold subnets of that size.
 pub fn pools(given: &[String], subnet_size: u8) -> Result<Vec<AddressPool>, AddressPoolError> {
     let ranges = match given {
         [] => vec![DEFAULT_POOL],
@@ -123,9 +120,6 @@ fn default_subnet(pools: &[AddressPool], host: &[IpAddr]) -> Result<Subnet, Addr
 }
 
 /// Returns the cluster state changes that create a new cluster's first objects, in order.
-///
-/// # Errors
-/// When no subnet of the pool can be used.
 pub fn changes(
     mut bootstrap: NewClusterParameters,
     pools: &[AddressPool],

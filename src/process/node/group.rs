@@ -25,9 +25,6 @@ pub(super) struct RaftMembershipClient<'a> {
 impl RaftMembershipClient<'_> {
     /// Asks a manager to make this node, which will listen on `advertise`, a member of the Raft
     /// group. Returns the node's raft id and the cluster's autolock setting.
-    ///
-    /// # Errors
-    /// When the manager cannot be reached, or the cluster has the maximum number of managers.
     pub(super) async fn join(
         &self,
         manager: SocketAddr,

@@ -36,7 +36,6 @@ pub struct ManagerServices {
 }
 
 /// Starts the manager's services for other nodes; they stop when the async task scope ends.
-#[must_use]
 pub fn start(
     env: &Env,
     node: NodeId,

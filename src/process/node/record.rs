@@ -98,7 +98,6 @@ pub(super) enum MembershipRecordError {
 
 impl MembershipRecord {
     /// Creates a membership record with the current format version.
-    #[must_use]
     pub(super) fn new(
         cluster: ClusterId,
         node: NodeId,
@@ -138,9 +137,6 @@ impl MembershipRecord {
     }
 
     /// Reads the membership record (`node.json`) in a state directory; `None` if the node is in no cluster.
-    ///
-    /// # Errors
-    /// When the file exists but cannot be used.
     pub(super) fn load(state_dir: &Path) -> Result<Option<Self>, MembershipRecordError> {
         let path = Self::path(state_dir);
         let content = match files::read(&path) {
@@ -161,9 +157,6 @@ impl MembershipRecord {
     }
 
     /// Writes the membership record (`node.json`), and syncs it to the disk.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
     pub(super) fn save(&self, state_dir: &Path) -> Result<(), MembershipRecordError> {
         let path = Self::path(state_dir);
         let failed = |source| MembershipRecordError::Io { path: path.clone(), source };
@@ -174,9 +167,6 @@ impl MembershipRecord {
     }
 
     /// Removes the membership record (`node.json`).
-    ///
-    /// # Errors
-    /// When the file cannot be removed.
     pub(super) fn remove(state_dir: &Path) -> Result<(), MembershipRecordError> {
         let path = Self::path(state_dir);
         files::remove(&path).map_err(|source| MembershipRecordError::Io { path, source })

@@ -44,7 +44,6 @@ pub(super) struct GitJobDeploy {
     pub(super) image_bytes_max: u64,
 }
 
-/// The result of a git job.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum GitJobReport {
     /// The repository could not be read, for the given reason. Nothing was deployed.

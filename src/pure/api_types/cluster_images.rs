@@ -24,7 +24,6 @@ pub struct BlobLookupRequest {
     /// The digests of the uncompressed layers.
     #[serde(rename = "DiffIDs")]
     pub diff_ids: Vec<ContentDigest>,
-    /// The digests of the image configs.
     pub configs: Vec<ContentDigest>,
 }
 

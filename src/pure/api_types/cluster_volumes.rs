@@ -71,7 +71,6 @@ pub struct PublishStatus {
     pub publish_context: Labels,
 }
 
-/// A snapshot of a cluster volume.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ApiVolumeSnapshot {
@@ -106,7 +105,6 @@ pub struct ClusterVolumeAdoptionRequest {
     pub skip_validation: bool,
 }
 
-/// The result of an adoption.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ClusterVolumeAdoption {

@@ -49,7 +49,6 @@ pub enum ErrorCode {
 
 impl ErrorCode {
     /// Returns the code of an error about which no more is known than its HTTP status.
-    #[must_use]
     pub const fn of_status(status: u16) -> Self {
         match status {
             401 => Self::Unauthenticated,

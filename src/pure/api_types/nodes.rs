@@ -37,7 +37,6 @@ pub struct NodeSummary {
     pub alarms: Vec<StatusAlarm>,
 }
 
-/// An amount of CPU and memory.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CpuAndMemoryAmounts {

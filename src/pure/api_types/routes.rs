@@ -68,7 +68,6 @@ pub struct ListedRoute {
     pub paused_hosts: Vec<String>,
 }
 
-/// A backend service of a route.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RouteBackendService {

@@ -39,7 +39,6 @@ pub struct SecretOrConfigDetails {
     pub content: Option<ConfigContent>,
 }
 
-/// The content of a config.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ConfigContent {
@@ -63,7 +62,6 @@ pub enum SecretOrConfigRemoval {
     Forbidden,
 }
 
-/// A consumer of a secret or config.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SecretOrConfigConsumerResponse {
@@ -118,7 +116,6 @@ pub struct SetValueRequest {
 pub struct SetValueResponse {
     /// The name of the secret or config in the cluster.
     pub name: String,
-    /// Whether the secret or config is new.
     pub created: bool,
     /// The names of the services that have the value once they have converged.
     pub services: Vec<String>,

@@ -45,7 +45,6 @@ pub struct ServiceDetailResponse {
     pub autoscaling: Option<ServiceAutoscaling>,
     pub canaries: Vec<ServiceCanaryRow>,
     pub cron: Option<CronJobDetail>,
-    /// The instances of an external service.
     pub instances: Vec<ClusterOverviewExternalInstance>,
 }
 
@@ -73,7 +72,6 @@ pub struct ServiceRollout {
     pub completed_at: Option<String>,
 }
 
-/// A task of a service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceTaskRow {
@@ -140,7 +138,6 @@ pub struct ServiceAutoscaling {
     pub changed_at: Option<String>,
 }
 
-/// A canary of a service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceCanaryRow {
@@ -165,7 +162,6 @@ pub struct CronJobDetail {
     pub runs: Vec<CronJobRunRow>,
 }
 
-/// A run of a cron job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CronJobRunRow {

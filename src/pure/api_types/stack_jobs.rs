@@ -24,7 +24,6 @@ pub enum StackChange {
         /// The variables that the user has set. A variable that the user has chosen to leave unset is `None`.
         #[serde(default)]
         variables: BTreeMap<String, Option<String>>,
-        /// Whether to store these variables for the stack.
         #[serde(default)]
         store_variables: bool,
         /// Whether to remove the services that are not in the files.
@@ -193,23 +192,36 @@ pub struct DeployChangesResponse {
 #[serde(tag = "Event", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
 pub enum StackJobEvent {
     /// A change was made, such as the creation of a service.
-    Output { text: String },
+    Output {
+        text: String,
+    },
     /// The job has a warning or other information.
-    Note { text: String },
+    Note {
+        text: String,
+    },
     /// The job waits for these services, given as pairs of name and status.
-    Progress { services: Vec<(String, String)> },
+    Progress {
+        services: Vec<(String, String)>,
+    },
     /// The job has computed a plan or a difference.
-    Planned { plan: Box<StackPlanResponse> },
+    Planned {
+        plan: Box<StackPlanResponse>,
+    },
     /// The job has read the stack's files for a form, and has made its edit.
-    Edited { form: Box<StackFormResponse> },
+    Edited {
+        form: Box<StackFormResponse>,
+    },
     /// A form's edit is not possible.
-    Refused { reason: String },
+    Refused {
+        reason: String,
+    },
     /// The change was applied.
     Succeeded,
     /// The stack has changed since the plan was made, so nothing was changed.
     Outdated,
-    /// The job has failed.
-    Failed { error: String },
+    Failed {
+        error: String,
+    },
 }
 
 impl StackJobEvent {

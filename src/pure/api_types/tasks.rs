@@ -112,7 +112,6 @@ pub struct TaskContainerSpec {
     pub mounts: Vec<TaskMount>,
 }
 
-/// The role of a container in its task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TaskContainerRole {

@@ -142,7 +142,6 @@ pub struct DetachedVolumeOperation {
     pub ticket: Option<String>,
 }
 
-/// A service that mounts a volume.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct VolumeMountingService {

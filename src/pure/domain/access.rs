@@ -85,7 +85,6 @@ pub enum AccessRole {
 
 impl AccessRole {
     /// The role's name.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -240,9 +239,6 @@ impl fmt::Display for PermissionDenied {
 impl Account {
     /// Checks that the account has a permission. `before` and `after` are the object's current and requested labels. If
     /// both are `None`, the permission is checked for the whole cluster.
-    ///
-    /// # Errors
-    /// Returns the missing permission.
     pub fn may(
         &self,
         permission: Permission,
@@ -264,15 +260,11 @@ impl Account {
     }
 
     /// Whether the account may deploy every object of a stack, regardless of its other labels.
-    #[must_use]
     pub fn deploys_stack(&self, stack: &str) -> bool {
         self.may_in_stack(Permission::Deploy, stack).is_ok()
     }
 
     /// Checks that the account has a permission in at least one scope.
-    ///
-    /// # Errors
-    /// Returns the missing permission.
     pub fn may_somewhere(&self, permission: Permission) -> Result<(), PermissionDenied> {
         if self.grants.iter().any(|it| permission <= it.role.permission()) {
             return Ok(());
@@ -288,15 +280,11 @@ impl Account {
     }
 
     /// Whether the account has the admin permission for the whole cluster.
-    #[must_use]
     pub fn is_admin(&self) -> bool {
         self.may(Permission::Admin, None, None).is_ok()
     }
 
     /// Adds a grant, or replaces the one with the same role and scope.
-    ///
-    /// # Errors
-    /// Fails if a cluster-wide role is given a scope, or if there are too many grants.
     pub fn grant(&mut self, grant: RoleGrant) -> Result<(), String> {
         grant.check()?;
         if let Some(known) = self.grants.iter_mut().find(|it| it.has_same_role_and_scope(&grant)) {
@@ -313,10 +301,6 @@ impl Account {
         Ok(())
     }
 
-    /// Revokes a grant.
-    ///
-    /// # Errors
-    /// Fails if the account does not have the grant.
     pub fn revoke(&mut self, grant: &RoleGrant) -> Result<(), String> {
         let before = self.grants.len();
         self.grants.retain(|it| !it.has_same_role_and_scope(grant));
@@ -329,9 +313,6 @@ impl Account {
     }
 
     /// Adds a key, and removes keys that expired more than 30 days ago.
-    ///
-    /// # Errors
-    /// Fails if the account already has the maximum number of keys.
     pub fn add_key(&mut self, key: AccessKey) -> Result<(), String> {
         // An expired key is kept for a while so that its user gets a more helpful error.
         self.keys.retain(|it| {
@@ -380,18 +361,12 @@ pub struct AccessSpec {
 
 impl AccessSpec {
     /// Finds an account by name.
-    ///
-    /// # Errors
-    /// Fails if the account does not exist.
     pub fn account(&self, name: &str) -> Result<&Account, String> {
         let account_not_found = || self.account_not_found(name);
         self.accounts.iter().find(|it| it.name == name).ok_or_else(account_not_found)
     }
 
     /// Finds an account by name, for modification.
-    ///
-    /// # Errors
-    /// Fails if the account does not exist.
     pub fn account_mut(&mut self, name: &str) -> Result<&mut Account, String> {
         self.account(name)?;
         self.accounts.iter_mut().find(|it| it.name == name).ok_or_else(|| name.to_owned())
@@ -410,10 +385,6 @@ impl AccessSpec {
         )
     }
 
-    /// Adds an account.
-    ///
-    /// # Errors
-    /// Fails if the name is invalid or in use, or if there are too many accounts.
     pub fn add(&mut self, account: Account) -> Result<(), String> {
         check_name("name", &account.name)?;
         if self.account(&account.name).is_ok() || self.provider(&account.name).is_ok() {

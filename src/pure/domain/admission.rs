@@ -128,7 +128,6 @@ const MOUNTS: &str = "TaskTemplate.ContainerSpec.Mounts";
 impl SpecPolicy {
     /// The policy that permits everything. A node with this policy leaves the decision to the
     /// cluster's policy.
-    #[must_use]
     pub fn everything() -> Self {
         Self {
             docker_socket: true,
@@ -143,7 +142,6 @@ impl SpecPolicy {
     }
 
     /// The policy that permits nothing beyond a plain container.
-    #[must_use]
     pub const fn nothing() -> Self {
         Self {
             docker_socket: false,
@@ -158,9 +156,6 @@ impl SpecPolicy {
     }
 
     /// Checks that this policy can be set for a cluster or node.
-    ///
-    /// # Errors
-    /// Returns the first invalid entry.
     pub fn validate(&self) -> Result<(), InvalidField> {
         let wrong =
             |field: &str, reason: String| InvalidField { field: format!("Policy.{field}"), reason };
@@ -187,7 +182,6 @@ impl SpecPolicy {
     }
 
     /// Lists the settings of a service spec that the policy does not permit, in the order of the spec's fields.
-    #[must_use]
     pub fn violations(&self, spec: &ServiceSpec) -> Vec<Violation> {
         let template = &spec.task_template;
         let mut found = self.container_violations(spec, &template.container_spec);
@@ -230,16 +224,12 @@ impl SpecPolicy {
 
     /// The host paths that a service's mounts may resolve to, through symbolic links or templates, if this policy
     /// admitted the service.
-    #[must_use]
     pub fn leads(&self) -> AllowedMountPaths {
         let all = self.docker_socket && self.bind_mounts.iter().any(|entry| entry == "/");
         if all { AllowedMountPaths::Anywhere } else { AllowedMountPaths::AsJudged }
     }
 
     /// Checks that a host path may be bind-mounted.
-    ///
-    /// # Errors
-    /// Returns the violation if the policy does not permit the mount.
     pub fn bind(&self, source: &str, access: MountAccess) -> Result<(), Violation> {
         let (shown, suffix) = match access {
             MountAccess::Read => ("read-only", ":ro"),

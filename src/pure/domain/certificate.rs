@@ -50,7 +50,6 @@ pub const ACME_RECORDS: &str = super::labels::ACME_RECORDS;
 pub const ACME_KID: &str = super::labels::ACME_KID;
 
 /// Whether the reverse proxy needs this secret on every node.
-#[must_use]
 pub fn is_needed_by_proxy(secret: &Secret) -> bool {
     let is_challenge = || StoredAcmeRecordKind::of(secret) == Some(StoredAcmeRecordKind::Challenge);
     secret.spec.labels.contains_key(CERTIFICATE) || is_challenge()
@@ -72,7 +71,6 @@ pub enum StoredAcmeRecordKind {
 
 impl StoredAcmeRecordKind {
     /// The value of the secret label that marks this kind of ACME state.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Account => "account",
@@ -83,7 +81,6 @@ impl StoredAcmeRecordKind {
     }
 
     /// The kind of ACME state in a secret, or `None` if it holds none.
-    #[must_use]
     pub fn of(secret: &Secret) -> Option<Self> {
         let value = secret.spec.labels.get(ACME)?;
         [Self::Account, Self::Order, Self::Challenge, Self::Leftover]

@@ -79,7 +79,6 @@ pub struct Cluster {
 
 impl Cluster {
     /// The CA that currently signs certificates; during a root rotation, the new one.
-    #[must_use]
     pub fn issuer(&self) -> &CertificateAuthority {
         self.trust.rotation.as_ref().map_or(&self.authority, |rotation| &rotation.next)
     }
@@ -91,7 +90,6 @@ impl Cluster {
 
     /// The root certificates that nodes must currently trust, in PEM. During a root rotation, these are the old and the
     /// new root.
-    #[must_use]
     pub fn roots_pem(&self) -> String {
         let old = self.authority.root_pem.trim_end();
         match &self.trust.rotation {
@@ -101,7 +99,6 @@ impl Cluster {
     }
 }
 
-/// The certificate authority of a cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CertificateAuthority {
     pub root_pem: String,
@@ -261,7 +258,6 @@ pub struct FormerManager {
 
 impl ClusterSpec {
     /// The cluster's service policy; the restricted policy if the spec has none.
-    #[must_use]
     pub fn spec_policy(&self) -> SpecPolicy {
         self.policy.clone().unwrap_or_default()
     }
@@ -356,20 +352,17 @@ impl CaSpec {
     const DEFAULT_RENEWAL_GRACE: Nanos = Nanos::from_secs(90 * 24 * 3600);
 
     /// For how long after its expiry a certificate can still be renewed.
-    #[must_use]
     pub fn grace(&self) -> Duration {
         self.renewal_grace.unwrap_or(Self::DEFAULT_RENEWAL_GRACE).duration()
     }
 
     /// The counter that users increase to request a new root certificate (Docker's `ForceRotate`).
-    #[must_use]
     pub fn force_rotate(&self) -> u64 {
         let count = self.extra.get("ForceRotate").and_then(serde_json::Value::as_u64);
         count.unwrap_or_default()
     }
 
     /// Whether this spec requests a root rotation, compared with an earlier spec.
-    #[must_use]
     pub fn asks_another_root_than(&self, earlier: &Self) -> bool {
         self.force_rotate() != earlier.force_rotate()
     }

@@ -42,7 +42,6 @@ pub struct ClusterImage {
 
 impl ClusterImage {
     /// Returns the ID of the record for an image in a repository.
-    #[must_use]
     pub fn id_of(repository: &ImageRepository, digest: ContentDigest) -> ClusterImageId {
         let mut hasher = ContentHasher::default();
         hasher.update(&digest.0);
@@ -53,13 +52,11 @@ impl ClusterImage {
     }
 
     /// Returns the ID of this record.
-    #[must_use]
     pub fn id(&self) -> ClusterImageId {
         Self::id_of(&self.repository, self.digest)
     }
 
     /// Returns the reference that names this image by its digest.
-    #[must_use]
     pub fn reference(&self) -> ClusterImageReference {
         let (repository, digest) = (self.repository.clone(), Some(self.digest));
         ClusterImageReference { repository, tag: None, digest }
@@ -70,7 +67,6 @@ impl ClusterImage {
 impl TaskTemplate {
     /// Returns the cluster images that a task runs or mounts. Malformed references, which validation refuses, are left
     /// out.
-    #[must_use]
     pub fn cluster_images(&self) -> Vec<ClusterImageReference> {
         let images = self.containers().map(|container| container.image.as_str());
         let images = images.filter_map(|image| ClusterImageReference::parse(image).ok().flatten());

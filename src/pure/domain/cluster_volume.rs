@@ -92,7 +92,6 @@ pub enum AttachmentState {
 
 impl AttachmentState {
     /// Whether the volume is being detached, so that no task may start to use the attachment.
-    #[must_use]
     pub fn is_released(self) -> bool {
         self > Self::Published
     }
@@ -110,7 +109,6 @@ pub struct VolumeUser {
     pub stop_time: Duration,
 }
 
-/// A snapshot of a cluster volume.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeSnapshot {
@@ -124,7 +122,6 @@ pub struct VolumeSnapshot {
 
 impl VolumeSnapshot {
     /// Whether a volume can be created from the snapshot.
-    #[must_use]
     pub fn is_ready(&self) -> bool {
         !self.removing && self.provisioned.as_ref().is_some_and(|it| it.is_ready)
     }
@@ -135,13 +132,11 @@ impl VolumeSnapshot {
 pub enum ClusterVolumeOperation {
     /// Provisions the volume.
     Create,
-    /// Attaches the volume to a node.
     Attach(NodeId, AttachmentGeneration),
     /// Stages and publishes the volume on a node.
     Mount(NodeId, AttachmentGeneration),
     /// Unpublishes and unstages the volume on a node.
     Unmount(NodeId, AttachmentGeneration),
-    /// Detaches the volume from a node.
     Detach(NodeId, AttachmentGeneration),
     /// Takes the snapshot with this name.
     CreateSnapshot(String),
@@ -189,7 +184,6 @@ impl fmt::Display for SnapshotReference {
 
 /// Returns the name by which a plugin knows a volume, and with which the names of its snapshots begin. The ID, unlike the
 /// volume's name, is not reused by a later volume or by another cluster on the same storage.
-#[must_use]
 pub fn name_in_storage(id: impl fmt::Display) -> String {
     format!("swarm-{id}")
 }
@@ -202,7 +196,6 @@ impl ClusterVolume {
     }
 
     /// Returns the node of a task with which the volume's sharing mode forbids one more task.
-    #[must_use]
     pub fn conflicting_user(&self, usage: VolumeUsage) -> Option<NodeId> {
         let conflicts = |user: &VolumeUser| match self.spec.options.access_mode.sharing {
             VolumeSharing::None => true,
@@ -213,20 +206,17 @@ impl ClusterVolume {
     }
 
     /// Whether a user of the volume keeps a task on another node from taking its place.
-    #[must_use]
     pub fn is_exclusive_user(&self, user: &VolumeUser) -> bool {
         let usage = if user.is_writer { VolumeUsage::ReadWrite } else { VolumeUsage::ReadOnly };
         self.spec.options.access_mode.is_exclusive_for(usage)
     }
 
     /// Returns the topologies from which the volume is accessible; empty for all, and until the volume is created.
-    #[must_use]
     pub fn accessible_topology(&self) -> &[Topology] {
         self.status.provisioned.as_ref().map_or(&[], |it| &it.accessible_topology)
     }
 
     /// Returns the last error of an operation that is being retried.
-    #[must_use]
     pub fn failure(&self, operation: &ClusterVolumeOperation) -> Option<&CsiError> {
         self.status.failures.iter().find(|it| it.operation == *operation).map(|it| &it.error)
     }

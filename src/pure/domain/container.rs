@@ -117,7 +117,6 @@ pub struct ContainerSpec {
 #[doc(hidden)]
 impl ContainerSpec {
     /// The credentials of the image's registry, if the user gave any.
-    #[must_use]
     pub fn registry_auth(&self) -> Option<&RegistryAuth> {
         self.pull_options.as_ref().map(|options| &options.registry_auth)
     }
@@ -242,7 +241,6 @@ pub struct Healthcheck {
 #[doc(hidden)]
 impl Healthcheck {
     /// Whether the spec defines its own health check, instead of disabling it or inheriting the image's.
-    #[must_use]
     pub fn is_on(&self) -> bool {
         self.test.first().is_some_and(|word| !word.is_empty() && word != "NONE")
     }

@@ -141,7 +141,6 @@ pub enum MissingInput {
 
 impl GitSource {
     /// Returns the account with which commits are deployed: a deployer of this stack, whoever owns the git source.
-    #[must_use]
     pub fn deployer_account(&self) -> Account {
         let stack = Some(self.stack.clone());
         Account {
@@ -166,7 +165,6 @@ impl GitSourceStatus {
     }
 
     /// Returns the user whose request the running deployment answers; `None` if polling or a webhook has caused it.
-    #[must_use]
     pub fn requester(&self) -> Option<&str> {
         let answered = self.completed_check + 1..=self.running.as_ref()?.check;
         Some(self.forced_by.as_str())
@@ -188,7 +186,6 @@ impl GitSourceStatus {
     }
 
     /// Whether a requested check has not finished yet.
-    #[must_use]
     pub const fn has_pending_check(&self) -> bool {
         self.requested_check > self.completed_check
     }

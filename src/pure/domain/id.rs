@@ -138,38 +138,32 @@ macro_rules! ids {
             pub const MAX: Self = Self($number::MAX);
 
             /// The id made of 16 bytes (big-endian, so byte order is id order).
-            #[must_use]
             pub const fn from_bytes(bytes: [u8; 16]) -> Self {
                 Self($number::from_low(u128::from_be_bytes(bytes)))
             }
 
             /// The inverse of [`Self::from_bytes`].
-            #[must_use]
             #[$to_bytes]
             pub const fn to_bytes(self) -> [u8; 16] {
                 self.low_bytes()
             }
 
             /// The last 16 bytes of the ID, as a hash of it.
-            #[must_use]
             pub const fn low_bytes(self) -> [u8; 16] {
                 self.0.parts().1.to_be_bytes()
             }
 
             /// Whether the ID needs more than 16 bytes.
-            #[must_use]
             pub const fn is_wide(self) -> bool {
                 self.0.parts().0 != 0
             }
 
             /// The ID as it is stored and sent: 16 bytes, or 17 if it is wide.
-            #[must_use]
             pub fn encode(self) -> Bytes {
                 encode(self.0.parts())
             }
 
             /// Reads the result of [`Self::encode`]; `None` for anything else.
-            #[must_use]
             pub fn from_slice(bytes: &[u8]) -> Option<Self> {
                 decode(bytes).and_then(Self::from_parts)
             }
@@ -179,7 +173,6 @@ macro_rules! ids {
             }
 
             /// The first 12 characters, as Docker's tables show ids.
-            #[must_use]
             pub fn short(self) -> String {
                 self.to_string().chars().take(12).collect()
             }
@@ -225,17 +218,13 @@ ids! {
     Wide, #[deprecated(note = "truncates an ID that was imported from Docker Swarm: use `encode`")];
     /// The ID of a cluster. It never changes.
     ClusterId;
-    /// The ID of a cluster volume.
     ClusterVolumeId;
-    /// The ID of a config.
     ConfigId;
     /// The ID of a cluster network.
     NetworkId;
     /// The ID of a node. It is not a Raft ID, and a machine that leaves and joins again gets a new one.
     NodeId;
-    /// The ID of a secret.
     SecretId;
-    /// The ID of a service.
     ServiceId;
 }
 

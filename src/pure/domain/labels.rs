@@ -33,7 +33,6 @@ pub struct LabelDefinition {
 impl LabelFamily {
     /// Finds the label family (a group of labels with a common prefix) to which a key belongs. The family with the
     /// longest name that equals the key or is a dot-separated prefix of it is chosen.
-    #[must_use]
     pub fn of(key: &str) -> Option<Self> {
         if !key.starts_with(NAMESPACE_PREFIX) {
             return None;
@@ -59,7 +58,6 @@ fn reserved_keys(labels: &Labels) -> impl Iterator<Item = &str> {
 
 /// Whether deployers and operators may set a label on this kind of object. They may set no unknown
 /// `swarm.*` label, because a later release could give it a privileged meaning.
-#[must_use]
 pub fn deployer_may_set(key: &str, target: LabelTarget) -> bool {
     let is_permitted = |family: LabelFamily| {
         family.permission() == LabelPermission::Deployer && family.targets().contains(&target)

@@ -45,13 +45,11 @@ pub struct Subnet {
 
 impl Subnet {
     /// Number of addresses, the first (network) and last (broadcast) included.
-    #[must_use]
     pub const fn size(self) -> u64 {
         1 << (32 - self.prefix)
     }
 
     /// The address with an offset from the base; `None` outside of the subnet.
-    #[must_use]
     pub fn nth(self, offset: u64) -> Option<Ipv4Addr> {
         if offset >= self.size() {
             return None;
@@ -60,14 +58,12 @@ impl Subnet {
     }
 
     /// The offset of an address from the base; `None` outside of the subnet.
-    #[must_use]
     pub fn offset(self, addr: Ipv4Addr) -> Option<u64> {
         let offset = u64::from(u32::from(addr).checked_sub(u32::from(self.base))?);
         (offset < self.size()).then_some(offset)
     }
 
     /// Whether two subnets share an address.
-    #[must_use]
     pub fn overlaps(self, other: Self) -> bool {
         self.offset(other.base).is_some() || other.offset(self.base).is_some()
     }
@@ -143,7 +139,6 @@ pub struct Network {
 
 impl Network {
     /// A network with default settings.
-    #[must_use]
     pub fn new(id: NetworkId, name: &str, vni: u32, subnet: Subnet) -> Self {
         Self {
             id,
@@ -167,26 +162,22 @@ impl Network {
     }
 
     /// The IPv4 and IPv6 subnets, if the network is dual-stack.
-    #[must_use]
     pub fn dual(&self) -> Option<DualStackSubnets> {
         self.ipv6.map(|ipv6| DualStackSubnets { ipv4: self.subnet, ipv6 })
     }
 
     /// Whether traffic between nodes is encrypted in this network.
-    #[must_use]
     pub fn is_encrypted(&self) -> bool {
         self.options.get(ENCRYPTED).is_some_and(|value| value != "false")
     }
 
     /// The part of the subnet from which tasks and services get addresses.
-    #[must_use]
     pub fn range(&self) -> Subnet {
         self.ip_range.unwrap_or(self.subnet)
     }
 
     /// Whether a task or service may get an address: never the first or last of the subnet, the
     /// user's gateway or a reserved address.
-    #[must_use]
     pub fn is_allocatable(&self, addr: Ipv4Addr) -> bool {
         let last = self.subnet.size() - 1;
         let inside = self.subnet.offset(addr).is_some_and(|offset| offset > 0 && offset < last);
@@ -229,14 +220,12 @@ pub struct NetworkAttachmentSpec {
 }
 
 /// The result of [`mac_of`], as the engine writes it.
-#[must_use]
 pub fn mac_text(addr: IpAddr) -> String {
     mac_of(addr).map(|byte| format!("{byte:02x}")).join(":")
 }
 
 /// The hardware address of a bridge or task, derived from its IP address: `02:42` and the last four
 /// bytes.
-#[must_use]
 pub fn mac_of(addr: IpAddr) -> [u8; 6] {
     match addr {
         IpAddr::V4(addr) => {

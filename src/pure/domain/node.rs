@@ -60,32 +60,27 @@ pub struct Node {
 impl Node {
     /// Whether a manager is responsive: the leader has contact with both its agent and its Raft instance. A new manager
     /// that has not reported yet counts as responsive.
-    #[must_use]
     pub fn is_heard_as_manager(&self) -> bool {
         let is_silent = self.manager.is_some_and(|part| part.silent);
         !is_silent && self.status.reachability != Reachability::Unreachable
     }
 
     /// Whether the node has a vote in the Raft group.
-    #[must_use]
     pub fn is_voter(&self) -> bool {
         self.manager.is_some_and(|part| part.membership == Membership::Voter)
     }
 
     /// Whether the node helps to form a quorum now: it has a vote, and responds.
-    #[must_use]
     pub fn counts_for_quorum(&self) -> bool {
         self.is_voter() && self.is_heard_as_manager()
     }
 
     /// Whether the node is a worker as which no host has connected yet.
-    #[must_use]
     pub fn awaits_host(&self) -> bool {
         self.description.is_none() && [self.spec.role, self.certified] == [Role::Worker; 2]
     }
 
     /// The node's display name: the name in its spec, or else its host name, or else its ID.
-    #[must_use]
     pub fn title(&self) -> String {
         let hostname = self.description.as_ref().map_or("", |it| it.hostname.as_str());
         let mut names = [self.spec.name.as_str(), hostname].into_iter();
@@ -93,32 +88,27 @@ impl Node {
     }
 
     /// The node's volumes, according to its latest report.
-    #[must_use]
     pub fn volumes(&self) -> &[ReportedVolume] {
         self.description.as_ref().map_or(&[], |it| it.volumes.as_slice())
     }
 
     /// Returns the devices that the node can give to tasks, according to its latest report.
-    #[must_use]
     pub fn devices(&self) -> &[Device] {
         self.description.as_ref().map_or(&[], |it| it.devices.as_slice())
     }
 
     /// Whether the node can take part in encrypted networks.
-    #[must_use]
     pub fn has_tunnel(&self) -> bool {
         self.description.as_ref().is_some_and(|it| it.tunnel.is_some())
     }
 
     /// Whether the node's agent has reported that it supports a feature.
-    #[must_use]
     pub fn agent_supports(&self, feature: super::Format) -> bool {
         let reported = self.description.as_ref().and_then(|it| it.agent_format);
         reported.is_some_and(|format| super::Format(format).has(feature))
     }
 
     /// Creates the record of a node that has just joined with the given role and has not reported anything yet.
-    #[must_use]
     pub fn new(id: NodeId, role: Role) -> Self {
         Self {
             id,
@@ -168,7 +158,6 @@ pub enum Role {
 
 impl Role {
     /// Docker's word for the role.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Worker => "worker",
@@ -192,7 +181,6 @@ pub enum Availability {
 
 impl Availability {
     /// Docker's word for the availability.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -429,7 +417,6 @@ pub enum Reachability {
 
 impl Reachability {
     /// Docker's word for the state of a node.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",

@@ -39,7 +39,6 @@ features_of_every_cluster! {
 impl Format {
     #[doc(hidden)]
     #[deprecated(note = "use `reported`")]
-    #[must_use]
     pub const fn said(number: u32) -> Self {
         Self::reported(number)
     }

@@ -218,7 +218,6 @@ impl PoolMember {
     ///
     /// `own` is the task's base weight. It is 1, unless the service has a canary; then the base weights of the tasks of
     /// both services add up to one million.
-    #[must_use]
     pub fn weight(&self, own: u32, tasks: usize) -> u32 {
         let Some(share) = self.share.map(u64::from) else { return own };
         let count = u64::try_from(tasks).unwrap_or(u64::MAX).max(1);
@@ -337,8 +336,6 @@ pub enum Middleware {
 }
 
 impl Middleware {
-    /// Whether the middleware restricts access to the route.
-    #[must_use]
     pub const fn restricts_access(&self) -> bool {
         matches!(self, Self::BasicAuth { .. } | Self::IpAllowList(_) | Self::ForwardAuth(_))
     }

@@ -37,7 +37,6 @@ pub enum SecretOrConfigKind {
 
 impl SecretOrConfigKind {
     /// The noun in the API's paths.
-    #[must_use]
     pub const fn plural(self) -> &'static str {
         match self {
             Self::Secret => "secrets",
@@ -46,7 +45,6 @@ impl SecretOrConfigKind {
     }
 
     /// The noun in messages and commands.
-    #[must_use]
     pub const fn singular(self) -> &'static str {
         match self {
             Self::Secret => "secret",
@@ -61,13 +59,11 @@ pub struct Sensitive(Arc<[u8]>);
 
 impl Sensitive {
     /// Wraps a copy of the bytes.
-    #[must_use]
     pub fn new(bytes: &[u8]) -> Self {
         Self(bytes.into())
     }
 
     /// Returns the sensitive bytes, for the few callers that need them.
-    #[must_use]
     pub fn expose(&self) -> &[u8] {
         &self.0
     }
@@ -77,9 +73,6 @@ impl Sensitive {
 const MAX_VARIABLE_BYTES: usize = 127 * 1024;
 
 /// The content of a secret as the value of an environment variable.
-///
-/// # Errors
-/// Fails if the content is too long or is not text.
 pub fn env_value(content: &[u8]) -> Result<&str, &'static str> {
     if content.len() > MAX_VARIABLE_BYTES {
         return Err("is too long for a variable (127 KiB): use a file");
@@ -175,7 +168,6 @@ pub type PayloadSpec = SecretOrConfigSpec;
 
 impl SecretOrConfigSpec {
     /// The stack, and the name of the first version. All versions that deployments have made of an object have the same.
-    #[must_use]
     pub fn version_family(&self) -> (&str, &str) {
         let stack = stack_of(&self.labels);
         (
@@ -185,13 +177,11 @@ impl SecretOrConfigSpec {
     }
 
     /// Whether tasks get the data with its templates filled in (Docker: `template_driver: golang`).
-    #[must_use]
     pub fn is_template(&self) -> bool {
         self.templating() == TEMPLATING
     }
 
     /// The name of the template driver; empty for content that is not a template.
-    #[must_use]
     pub fn templating(&self) -> &str {
         let name = self.extra.get("Templating").and_then(|driver| driver.get("Name")?.as_str());
         name.unwrap_or_default()

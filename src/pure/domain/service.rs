@@ -287,7 +287,6 @@ pub struct JobRun {
 
 impl Service {
     /// The ports that a spec publishes, with allocated numbers; ingress ports still without a number are left out.
-    #[must_use]
     pub fn published(&self, spec: &ServiceSpec) -> Vec<PortConfig> {
         let requested = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
         requested
@@ -300,7 +299,6 @@ impl Service {
     }
 
     /// A new service without any recorded state.
-    #[must_use]
     pub fn new(id: ServiceId, name: &str, current: VersionNumber) -> Self {
         Self {
             id,
@@ -328,7 +326,6 @@ impl Service {
 
     /// The number of replicas to keep running; `None` for jobs and global services. A count set by the autoscaler, or
     /// derived for a canary from its primary service, overrides the count in the spec.
-    #[must_use]
     pub fn replicas(&self, spec: &ServiceSpec) -> Option<u64> {
         let spec_replicas = spec.replicas()?;
         let scaled = self
@@ -375,7 +372,6 @@ pub enum UpdateState {
 
 impl UpdateState {
     /// Docker's word for the state.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Updating => "updating",
@@ -399,7 +395,6 @@ impl ServiceSpec {
     }
 
     /// The number of replicas to keep running; `None` for jobs and global services.
-    #[must_use]
     pub const fn replicas(&self) -> Option<u64> {
         self.mode.replicas()
     }
@@ -410,7 +405,6 @@ impl ServiceSpec {
     }
 
     /// The effective restart policy. A job's task is replaced only if it failed.
-    #[must_use]
     pub fn restart_policy(&self) -> RestartPolicy {
         let mut policy = self.task_template.restart_policy.clone().unwrap_or_default();
         if self.mode.is_job() && policy.condition != Some(RestartCondition::None) {
@@ -429,7 +423,6 @@ impl ServiceSpec {
     }
 
     /// Whether the service's DNS name resolves to a virtual IP or to the tasks' addresses.
-    #[must_use]
     pub fn endpoint_mode(&self) -> EndpointMode {
         self.endpoint_spec.as_ref().and_then(|it| it.mode).unwrap_or_default()
     }
@@ -443,7 +436,6 @@ impl ServiceSpec {
     }
 
     /// The stop grace period: from the stop signal to SIGKILL. Docker's default is 10 s.
-    #[must_use]
     pub fn stop_grace(&self) -> Nanos {
         self.task_template
             .container_spec

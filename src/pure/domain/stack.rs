@@ -64,7 +64,6 @@ pub struct Stack {
 
 impl Stack {
     /// Creates a stack without any recorded deployment.
-    #[must_use]
     pub fn new(name: &str) -> Self {
         let (id, name) = (Self::id_of(name), name.to_owned());
         let (variables, paused_hosts) = (StoredVariables::default(), PausedHosts::new());
@@ -81,7 +80,6 @@ impl Stack {
     }
 
     /// Whether the stack has nothing that the cluster state must store.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.deploys.is_empty()
             && self.variables.0.is_empty()
@@ -119,9 +117,6 @@ impl Stack {
     }
 
     /// Checks that a stack's name is valid as a prefix of service names.
-    ///
-    /// # Errors
-    /// Says which characters a name may have.
     pub fn check_name(name: &str) -> Result<(), String> {
         let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         if name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_part) {
@@ -130,20 +125,16 @@ impl Stack {
         Err(format!("invalid stack name {name:?}: use letters, digits, - and _, such as shop"))
     }
 
-    /// Returns the ID of the stack with this name.
-    #[must_use]
     pub fn id_of(name: &str) -> StackId {
         StackId::from_bytes(content::short_digest(name.as_bytes()))
     }
 
     /// Looks up a recorded deployment by its number.
-    #[must_use]
     pub fn deploy(&self, number: DeployNumber) -> Option<&DeployRecord> {
         self.deploys.iter().find(|it| it.number == number)
     }
 
     /// Returns the number that the stack's next deployment gets.
-    #[must_use]
     pub fn next_number(&self) -> DeployNumber {
         self.deploys.last().map_or(1, |last| last.number + 1)
     }

@@ -60,13 +60,11 @@ impl<K: Ord + Clone, V> fmt::Debug for Table<K, V> {
 
 impl<K: Ord + Clone, V> Table<K, V> {
     /// Number of rows.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
     /// Whether there are no rows.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
@@ -124,7 +122,6 @@ impl<K: Ord + Clone, V> Table<K, V> {
     /// The keys, in order, whose rows differ between two tables or exist in only one of them. Rows are compared by
     /// pointer. For two versions of one table, the time is proportional to the number of changes and not to the size,
     /// because shared subtrees are skipped.
-    #[must_use]
     pub fn differences<'a>(&'a self, other: &'a Self) -> Vec<&'a K> {
         self.changes_since(other).map(|change| change.key).collect()
     }

@@ -47,7 +47,6 @@ pub const LABEL_SECRET_VARIABLES: &str = super::labels::SECRET_VARIABLES;
 pub const TASK_FILES_DIRECTORY: &str = "tasks";
 
 /// Formats the names of variables as a value of [`LABEL_SECRET_VARIABLES`].
-#[must_use]
 pub fn format_secret_variables(names: &[&str]) -> String {
     names.join(" ")
 }
@@ -108,7 +107,6 @@ impl Task {
     pub const ADDED: Timestamp = Timestamp(1);
 
     /// A task of a service's current version that is to run, and has neither a node nor addresses yet.
-    #[must_use]
     pub fn new(id: TaskId, service: &Service, slot: Slot, now: Timestamp) -> Self {
         Self {
             id,
@@ -134,7 +132,6 @@ impl Task {
     }
 
     /// When the task's status was observed, unless the observer's clock was far ahead: then when it was stored.
-    #[must_use]
     pub fn status_time(&self) -> Timestamp {
         const MAX_CLOCK_OFFSET: std::time::Duration = std::time::Duration::from_secs(300);
         let (observed, stored) = (self.status.at, self.meta.updated_at);
@@ -142,25 +139,21 @@ impl Task {
     }
 
     /// Whether the task occupies its slot: neither its desired state nor its observed state is past `Running`.
-    #[must_use]
     pub fn is_live(&self) -> bool {
         self.desired <= TaskState::Running && self.status.state <= TaskState::Running
     }
 
     /// The earliest time at which the task could run.
-    #[must_use]
     pub fn began(&self) -> Timestamp {
         self.not_before.max(self.meta.created_at)
     }
 
     /// Whether the task follows one that has ended by itself, whose record may be gone. Only such a task has a restart delay.
-    #[must_use]
     pub fn is_restart(&self) -> bool {
         self.not_before > Self::ADDED
     }
 
     /// The count of consecutive quick restarts that the task's replacement inherits.
-    #[must_use]
     pub fn restarts_after(&self) -> CrashLoopState {
         // A rejected task never ran.
         if [TaskState::Complete, TaskState::Failed].contains(&self.status.state) {
@@ -171,13 +164,11 @@ impl Task {
     }
 
     /// Whether the task is part of an ongoing crash loop.
-    #[must_use]
     pub fn is_restarting(&self, now: Timestamp) -> bool {
         self.is_live() && self.restarts.is_crash_looping(self.began(), now)
     }
 
     /// Describes the restart streak, such as `12 restarts in 8 min`.
-    #[must_use]
     pub fn restart_summary(&self) -> String {
         let CrashLoopState { count, since } = self.restarts;
         let time = match self.began().since(since).as_secs() {
@@ -190,13 +181,11 @@ impl Task {
 
     /// The name of the task and its container: `web.1.<task id>`, or `web.<node id>.<task id>` of a
     /// global service.
-    #[must_use]
     pub fn name(&self, service: &str) -> String {
         format!("{service}.{}.{}", self.slot, self.id)
     }
 
     /// Whether the task's container may still exist.
-    #[must_use]
     pub fn may_run(&self) -> bool {
         self.node.is_some() && self.status.state <= TaskState::Running
     }
@@ -207,7 +196,6 @@ impl Task {
     }
 
     /// The node to which the task is assigned or, in a global service, will be assigned.
-    #[must_use]
     pub fn target_node(&self) -> Option<NodeId> {
         self.node.or(match self.slot {
             Slot::Node(node) => Some(node),
@@ -246,7 +234,6 @@ impl CrashLoopState {
 
     /// Whether a task that started at `began` still counts as crash-looping. It does until it has run three times as long
     /// as the average of the preceding tasks that exited.
-    #[must_use]
     pub fn is_crash_looping(self, began: Timestamp, now: Timestamp) -> bool {
         let average = began.since(self.since) / self.count.max(1);
         let stable_after =
@@ -339,7 +326,6 @@ impl TaskState {
     ];
 
     /// Docker's word for the state.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::New => "new",
@@ -360,13 +346,11 @@ impl TaskState {
     }
 
     /// Whether nothing more can happen to a task in this state.
-    #[must_use]
     pub fn is_terminal(self) -> bool {
         self > Self::Running
     }
 
     /// The number of the state in stored records and on the wire: its index in [`Self::ALL`].
-    #[must_use]
     pub fn number(self) -> u32 {
         Self::ALL
             .iter()
@@ -375,7 +359,6 @@ impl TaskState {
     }
 
     /// The state with a number; `None` if no state has the number.
-    #[must_use]
     pub fn from_number(number: u32) -> Option<Self> {
         usize::try_from(number).ok().and_then(|index| Self::ALL.get(index).copied())
     }
@@ -409,20 +392,17 @@ pub struct TaskStatus {
 impl TaskStatus {
     /// Whether the container is running and may receive connections. DNS names do not resolve to a running task that is
     /// unhealthy or not ready.
-    #[must_use]
     pub fn serves(&self) -> bool {
         self.state == TaskState::Running
             && matches!(self.condition(), TaskCondition::Normal | TaskCondition::OtherError(_))
     }
 
     /// Whether the task runs, but has not been ready for longer than its probe allows.
-    #[must_use]
     pub fn is_overdue(&self) -> bool {
         self.state == TaskState::Running && self.condition().is_overdue()
     }
 
     /// Whether this report is newer than the known one.
-    #[must_use]
     pub fn is_newer_than(&self, known: &Self) -> bool {
         (self.state, self.at, &self.message, &self.error)
             > (known.state, known.at, &known.message, &known.error)
@@ -436,7 +416,6 @@ impl TaskStatus {
     }
 }
 
-/// The container of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ContainerStatus {
     /// The container's id in the engine.

@@ -67,7 +67,6 @@ macro_rules! ensure {
 use ensure;
 
 /// Whether a text is an image reference, such as `registry.example.com/app:1`.
-#[must_use]
 pub fn is_image(text: &str) -> bool {
     image::check(text).is_ok()
 }
@@ -75,9 +74,6 @@ pub fn is_image(text: &str) -> bool {
 #[doc(hidden)]
 impl ServiceSpec {
     /// Validates a service spec.
-    ///
-    /// # Errors
-    /// Returns the first invalid field.
     pub fn validate(&self) -> ValidationResult {
         service_name(&self.name)?;
         mode(&self.mode)?;
@@ -104,10 +100,6 @@ impl ServiceSpec {
 }
 
 impl ClusterSpec {
-    /// Validates a cluster spec.
-    ///
-    /// # Errors
-    /// Returns the first invalid field.
     pub fn validate(&self) -> ValidationResult {
         let named = self.name.is_empty() || self.name == "default";
         ensure!(named, "Name", "modification of cluster name is not allowed: it is \"default\"");
@@ -141,9 +133,6 @@ impl ClusterSpec {
 
 impl NodeSpec {
     /// Validates a node spec. Whether the node may be demoted depends on the other nodes and is checked elsewhere.
-    ///
-    /// # Errors
-    /// Returns the first invalid field.
     pub fn validate(&self) -> ValidationResult {
         ensure!(!self.labels.contains_key(""), "Labels", "each label must have a name");
         let plain = !self.name.chars().any(char::is_control);
@@ -153,10 +142,6 @@ impl NodeSpec {
 }
 
 impl SecretOrConfigSpec {
-    /// Validates the spec of a secret or config.
-    ///
-    /// # Errors
-    /// Returns the first invalid field.
     pub fn validate(&self) -> ValidationResult {
         ensure!(!self.name.is_empty(), "Name", "name must be provided");
         ensure!(
@@ -174,10 +159,6 @@ impl SecretOrConfigSpec {
         Ok(())
     }
 
-    /// Validates the size of a secret.
-    ///
-    /// # Errors
-    /// Fails if the secret is empty or too long.
     pub fn validate_secret_size(bytes: usize) -> ValidationResult {
         let reason =
             format!("secret data must be larger than 0 and less than {MAX_SECRET_BYTES} bytes");
@@ -185,10 +166,6 @@ impl SecretOrConfigSpec {
         Ok(())
     }
 
-    /// Validates the size of a config.
-    ///
-    /// # Errors
-    /// Fails if the config is empty or too long.
     pub fn validate_config_size(bytes: usize) -> ValidationResult {
         let reason =
             format!("config data must be larger than 0 and less than {MAX_CONFIG_BYTES} bytes");

@@ -82,7 +82,6 @@ pub struct ReportedVolume {
 
 impl ReportedVolume {
     /// The last use that is known at the time `now` of this volume of `node`; `None` if none is.
-    #[must_use]
     pub fn last_use_on(&self, node: &Node, now: Timestamp) -> Option<Timestamp> {
         let is_down = node.status.reachability == Reachability::Unreachable;
         let known_until = if is_down { node.status.since.min(now) } else { now };
@@ -127,7 +126,6 @@ pub enum VolumeNodeUnavailableReason {
 impl VolumeNodeUnavailableReason {
     /// Returns the reason why the node that holds a volume's data cannot run tasks; `None` if it accepts tasks, or only
     /// lacks its engine temporarily.
-    #[must_use]
     pub fn of(node: Option<&Node>) -> Option<Self> {
         let Some(node) = node else { return Some(Self::Removed) };
         match (node.status.reachability, node.spec.availability) {
@@ -141,7 +139,6 @@ impl VolumeNodeUnavailableReason {
     /// Describes the unavailable node that holds a task's volume data, briefly enough for a table's error column. For a
     /// text that is stored in the task's status, pass `None` as the current time, so that the text does not change every
     /// minute.
-    #[must_use]
     pub fn text(self, host: &str, now: Option<Timestamp>) -> String {
         match (self, now) {
             (Self::Removed, _) => format!("data on removed {host}"),
@@ -156,7 +153,6 @@ impl VolumeNodeUnavailableReason {
 }
 
 /// A length of time in its largest unit: `40s`, `3m`, `2h`, `5d`.
-#[must_use]
 pub fn short_duration(length: Duration) -> String {
     match length.as_secs() {
         seconds @ 0..60 => format!("{seconds}s"),
@@ -168,7 +164,6 @@ pub fn short_duration(length: Duration) -> String {
 
 impl ReportedVolume {
     /// Whether the volume has a driver or options, with which it can refer to files of the host or of a server.
-    #[must_use]
     pub fn has_driver_options(&self) -> bool {
         let is_plain =
             self.options.is_empty() || self.options == options_digest("", &Labels::new());
@@ -177,21 +172,18 @@ impl ReportedVolume {
 }
 
 /// Whether a text is a name that the engine's `local` driver accepts for a volume.
-#[must_use]
 pub fn is_valid_name(name: &str) -> bool {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "_.-".contains(it);
     name.starts_with(|it: char| it.is_ascii_alphanumeric()) && name.chars().all(is_plain)
 }
 
 /// Whether a volume's name has the form that the engine generates for anonymous volumes, which nodes do not report.
-#[must_use]
 pub fn is_anonymous_name(name: &str) -> bool {
     name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// A digest of a volume's driver and options, used to detect changes. Passwords are left out, since everyone who may read
 /// nodes sees the digest.
-#[must_use]
 pub fn options_digest(driver: &str, options: &Labels) -> String {
     // 64-bit FNV-1a is enough, since a collision gains an attacker nothing.
     let mut digest = 0xcbf2_9ce4_8422_2325_u64;
@@ -216,7 +208,6 @@ pub fn options_digest(driver: &str, options: &Labels) -> String {
 
 /// Expands a volume's source template for a slot of a service. Returns `None` if the name differs per task or node, so
 /// that no later task would reuse the volume.
-#[must_use]
 pub fn volume_name(source: &str, service: &str, slot: Slot) -> Option<String> {
     let mut name = String::with_capacity(source.len());
     let mut rest = source;

@@ -35,7 +35,6 @@ pub enum Severity {
 
 impl Severity {
     /// Returns the alarm severity as the string that users see.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Critical => "critical",
@@ -55,19 +54,16 @@ macro_rules! names {
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
             /// Returns the alarm's name as it appears in events, metrics and documentation.
-            #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $word),+ }
             }
 
             /// Returns the severity of this kind of alarm.
-            #[must_use]
             pub const fn severity(self) -> Severity {
                 match self { $(Self::$name => Severity::$severity),+ }
             }
 
             /// Returns how many seconds an alarm's condition must hold before the alarm is raised.
-            #[must_use]
             pub const fn raise_delay_seconds(self) -> u64 {
                 match self { $(Self::$name => $delay),+ }
             }
@@ -212,7 +208,6 @@ pub struct Alarm {
 }
 
 /// Returns all active alarms, sorted by condition.
-#[must_use]
 pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     let mut found = local_alarms(facts);
     if let Some(state) = facts.state {

@@ -10,7 +10,6 @@ use super::{Alarm, AlarmName};
 
 impl Alarm {
     /// Whether the alarm's subject is a stack. [`Self::service`] then returns any service of that stack.
-    #[must_use]
     pub const fn is_about_stack(&self) -> bool {
         matches!(
             self.name,
@@ -19,7 +18,6 @@ impl Alarm {
     }
 
     /// Returns the service that the alarm is about; `None` if it is about a node, the cluster or several services.
-    #[must_use]
     pub fn service(&self, state: &State) -> Option<ServiceId> {
         let named = |name: &str| state.service_named(name).map(|service| service.id);
         match self.name {

@@ -50,7 +50,6 @@ struct AlertFinding {
 }
 
 impl AlertEvaluator {
-    /// Returns the alerts that fire now.
     pub fn evaluate(
         &mut self,
         state: &State,
@@ -145,7 +144,6 @@ fn services<'a>(state: &'a State, alert: &'a Alert) -> impl Iterator<Item = &'a 
 }
 
 /// Returns the services whose usage some alert rule needs.
-#[must_use]
 pub fn monitored_services(state: &State) -> BTreeSet<ServiceId> {
     let alerts = state.cluster.iter().flat_map(|cluster| cluster.spec.all_alerts());
     let alerts = alerts.filter(|alert| alert.cpu.is_some() || alert.memory.is_some());
@@ -263,7 +261,6 @@ fn node_problem(node: &Node) -> Option<String> {
     Some(format!("{} of {}: {}", alarm.name.as_str(), alarm.subject, alarm.text))
 }
 
-/// Returns the subject of the alarm for a firing alert.
 pub(super) fn alarm_subject(firing: &FiringAlert) -> String {
     format!("{}/{}", firing.cause.alert, firing.name)
 }

@@ -23,7 +23,6 @@ pub struct FailingBackends<'a> {
 
 impl<'a> FailingBackends<'a> {
     /// Returns the failing tasks of a service; `None` if there are none.
-    #[must_use]
     pub fn of(state: &'a State, service: &'a Service) -> Option<Self> {
         let (mut failures, mut running) = (Vec::new(), 0);
         for task in state.tasks_of(service.id).filter(|task| gets_requests(task)) {
@@ -38,7 +37,6 @@ impl<'a> FailingBackends<'a> {
 
     /// Whether a task that the reverse proxy cannot reach is misconfigured: its server has started, but listens on
     /// another port or address, so waiting will not help.
-    #[must_use]
     pub const fn is_misconfigured(&self) -> bool {
         self.example.is_lasting
             && matches!(self.example.cause, BackendFailureCause::ListensElsewhere(_))
@@ -51,7 +49,6 @@ impl<'a> FailingBackends<'a> {
     }
 
     /// Returns a message for users that says why the reverse proxy cannot reach a service's tasks, and what to do.
-    #[must_use]
     pub fn message(&self) -> String {
         let Self { service, example: BackendFailure { port, cause, .. }, failing, running } = self;
         let tasks = format!("{failing} of {running} tasks of {service}");
@@ -98,7 +95,6 @@ fn reported(node: &Node) -> impl Iterator<Item = &BackendFailure> {
 
 /// Returns the warning for a service whose server listens on only one of its task's addresses. That is no alarm,
 /// since servers that form a cluster do so on purpose.
-#[must_use]
 pub fn primary_listener_warning(state: &State, service: &Service) -> Option<String> {
     let (task, port) =
         state.tasks_of(service.id).filter(|it| gets_requests(it)).find_map(|task| {

@@ -74,7 +74,6 @@ pub(super) fn problem_of_service(
 
 /// Returns the reasons why service replicas (slots) cannot run with their service's current spec, whether or not they
 /// have a task yet.
-#[must_use]
 pub fn waiting_reasons(state: &State, slots: Vec<(String, Slot)>) -> Vec<String> {
     let (data, placer, mut reported) =
         (state.data(), VolumePlacementResolver::default(), BTreeSet::new());

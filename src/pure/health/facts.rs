@@ -71,7 +71,6 @@ pub struct CertificateValidity {
 impl CertificateValidity {
     /// Whether less than a fifth of the certificate's lifetime is left: it should have been renewed
     /// long ago.
-    #[must_use]
     pub const fn is_renewal_overdue(&self, now: Timestamp) -> bool {
         let life = self.until.0.saturating_sub(self.from.0);
         self.until.0.saturating_sub(now.0) < life / 5
@@ -137,7 +136,6 @@ pub struct LocalNodeStatus {
 }
 
 /// Returns a node's display name: its own name, else its host name, else its ID.
-#[must_use]
 pub fn name_of(node: &Node) -> String {
     node.title()
 }

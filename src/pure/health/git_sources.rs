@@ -5,7 +5,6 @@ use swarm_state::State;
 
 use super::alarm::{Alarm, AlarmName};
 
-/// Returns the alarms of all git sources.
 pub fn alarms(state: &State) -> impl Iterator<Item = Alarm> {
     state.git_sources.values().filter_map(|source| {
         let (name, text) = condition(state, source)?;

@@ -8,7 +8,6 @@ use super::alarm::{Alarm, AlarmName};
 
 /// Returns warnings for a service that writes to a `VOLUME` of its image instead of the volume that it mounts, based on
 /// the nodes' reports.
-#[must_use]
 pub fn image_volume_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     spec.image_volume_warnings(&state.reported_image_volumes(spec))
 }

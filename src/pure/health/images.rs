@@ -24,7 +24,6 @@ pub struct LocalImageIndex<'a> {
 
 impl<'a> LocalImageIndex<'a> {
     /// Collects the nodes' reports.
-    #[must_use]
     pub fn new(state: &'a State) -> Self {
         let mut by_service: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (node, images) in reports(state) {
@@ -36,7 +35,6 @@ impl<'a> LocalImageIndex<'a> {
     }
 
     /// Collects the nodes' reports on one service.
-    #[must_use]
     pub fn for_service(state: &'a State, service: &'a Service) -> Self {
         let name = service.name.as_str();
         let images = reports(state).filter_map(|(node, images)| Some((node, images.get(name)?)));
@@ -70,7 +68,6 @@ impl<'a> LocalImageIndex<'a> {
     }
 
     /// Whether some node has a newer image for a service than the one that its tasks run.
-    #[must_use]
     pub fn has_newer_image(&self, service: &Service) -> bool {
         !self.nodes_with_newer_image(service).is_empty()
     }
@@ -90,7 +87,6 @@ impl<'a> LocalImageIndex<'a> {
     }
 
     /// Returns a warning if nodes have different images under the name that a service uses.
-    #[must_use]
     pub fn different_images(&self, service: &Service) -> Option<String> {
         let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for (node, image) in self.of(service) {

@@ -31,7 +31,6 @@ pub enum HealthLevel {
 
 impl HealthLevel {
     /// Returns the level of a problem, which has no severity while tasks are only starting.
-    #[must_use]
     pub const fn of(severity: Option<Severity>) -> Self {
         match severity {
             Some(Severity::Critical) => Self::Critical,
@@ -40,7 +39,6 @@ impl HealthLevel {
         }
     }
 
-    #[must_use]
     pub const fn is_troubled(self) -> bool {
         matches!(self, Self::Critical | Self::Warning)
     }
@@ -86,7 +84,6 @@ pub struct Indicators {
 
 impl Indicators {
     /// Derives the indicators from a report and from what it was made of. Volumes and routes are not filtered.
-    #[must_use]
     pub fn new(
         facts: &HealthInputs<'_>,
         raised: &[RaisedAlarm],
@@ -114,7 +111,6 @@ impl Indicators {
 
 impl HealthReport {
     /// Returns the level of the most urgent problem.
-    #[must_use]
     pub fn level(&self) -> HealthLevel {
         let otherwise =
             if self.is_healthy { HealthLevel::Healthy } else { HealthLevel::Progressing };

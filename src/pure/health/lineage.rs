@@ -14,7 +14,6 @@ use swarm_state::volumes::placer::VolumePlacementResolver;
 use super::report::HealthRecommendation;
 
 /// Says which copies of a volume are or may be newer than the current one, and lists the remedies, the safest first.
-#[must_use]
 pub fn advice(data: VolumeOwnershipLookup<'_>, uncertainty: &ClaimUncertainty) -> String {
     let ClaimUncertainty { volume, claimed, newer, awaited } = uncertainty;
     let recorded = claimed.as_ref().map_or_else(|| "a new volume".to_owned(), |it| data.title(it));
@@ -69,7 +68,6 @@ pub fn advice(data: VolumeOwnershipLookup<'_>, uncertainty: &ClaimUncertainty) -
 }
 
 /// Says how to bring a volume that was first used after the backup to the node of its task's other volumes.
-#[must_use]
 pub fn advice_to_move(state: &State, volume: &str, holder: NodeId, other: NodeId) -> String {
     let (copy, other) = (format!("{}/{volume}", host(state, holder)), host(state, other));
     format!(

@@ -32,7 +32,6 @@ pub(super) fn alarms(node: &Node, now: Timestamp) -> impl Iterator<Item = Alarm>
 
 /// Returns those of the raised alarms that are about one node. Alarms name their node, and two nodes may have the same
 /// name, so the node's own conditions are checked again.
-#[must_use]
 pub fn raised_alarms_of_node(
     facts: &HealthInputs<'_>,
     raised: &[RaisedAlarm],

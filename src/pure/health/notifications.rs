@@ -23,7 +23,6 @@ pub enum PendingMessage {
 }
 
 /// Returns the messages that an alert has yet to send. They are about different causes, so their order does not matter.
-#[must_use]
 pub fn pending_messages(cluster: &Cluster, alert: &Alert) -> Vec<PendingMessage> {
     let mut causes = BTreeSet::new();
     let firing = cluster.firing.iter().filter(|it| {
@@ -44,7 +43,6 @@ pub fn pending_messages(cluster: &Cluster, alert: &Alert) -> Vec<PendingMessage>
 
 impl PendingMessage {
     /// Returns the message without the output of its failed task.
-    #[must_use]
     pub fn notification(&self, state: &State, alert: &Alert) -> Notification {
         let items = match self {
             Self::Condition(firing) => vec![of_condition(firing)],
@@ -56,7 +54,6 @@ impl PendingMessage {
     }
 
     /// The task whose last lines belong to the message's only item.
-    #[must_use]
     pub fn failed_task(&self) -> Option<TaskId> {
         let Self::Incidents(incidents) = self else { return None };
         let [only] = incidents.as_slice() else { return None };
@@ -137,7 +134,6 @@ fn of_incident(state: &State, incident: &Incident) -> NotificationItem {
 }
 
 /// Returns the message that tests an alert's address.
-#[must_use]
 pub fn test_notification(state: &State, alert: &Alert, now: Timestamp) -> Notification {
     let item = NotificationItem {
         identity: format!("{}\0test", alert.name),

@@ -75,14 +75,12 @@ fn udp_port(state: &State, transport: OverlayTransport) -> u16 {
 
 /// Returns the nodes that must test whether the WireGuard port is reachable before encryption is enabled for all
 /// networks. Nodes behind NAT are left out: they accept no inbound packets, and all their traffic is already encrypted.
-#[must_use]
 pub fn tunnel_port_check_nodes(state: &State) -> Vec<NodeId> {
     let up = state.nodes.values().filter(|it| it.status.reachability == Reachability::Reachable);
     up.filter(|node| !is_behind_nat(node)).map(|node| node.id).collect()
 }
 
 /// Returns why the networks cannot be encrypted, given the reports of the nodes that have checked the WireGuard port.
-#[must_use]
 pub fn tunnel_port_obstacle(
     state: &State,
     reports: &BTreeMap<NodeId, TunnelPortReport>,

@@ -11,7 +11,6 @@ use swarm_state::State;
 use super::volumes::backup_schedules;
 
 /// Returns the services of whose failure no alert would send a message.
-#[must_use]
 pub fn services_without_alert(state: &State) -> Vec<ServiceId> {
     let alerts =
         state.cluster.as_ref().and_then(|it| it.spec.alerts.as_deref()).unwrap_or_default();
@@ -30,7 +29,6 @@ pub fn services_without_alert(state: &State) -> Vec<ServiceId> {
 }
 
 /// Returns the volumes that have no backup schedule, each with a service that keeps irreplaceable data in it.
-#[must_use]
 pub fn volumes_without_backup(state: &State) -> BTreeMap<&str, ServiceId> {
     let schedules = backup_schedules(state);
     let claims = state.claims.values().filter(|claim| {

@@ -10,13 +10,11 @@ use swarm_domain::{Service, Task, TaskState};
 use swarm_state::State;
 
 /// Returns a service's progress: how many tasks are desired, running and completed.
-#[must_use]
 pub fn progress(state: &State, service: &Service) -> ReplicaCounts {
     progress_with_slots(state, service).0
 }
 
 /// Whether a task counts for its service. A global service lacks no task on a node that is down, unless its data is there.
-#[must_use]
 pub fn is_counted(state: &State, service: &Service, task: &Task) -> bool {
     let is_global = matches!(task.slot, Slot::Node(_)) && service.job.is_none();
     let is_excused =

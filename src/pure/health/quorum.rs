@@ -29,7 +29,6 @@ pub struct SelfFencingTasks {
 
 impl SelfFencingTasks {
     /// Finds them among the assignments of one node.
-    #[must_use]
     pub fn on_node(set: &AssignmentSet) -> Self {
         let mut found = Self::default();
         for task in set.tasks() {
@@ -47,7 +46,6 @@ impl SelfFencingTasks {
         found
     }
 
-    /// Adds those of a service.
     pub(super) fn add_service(&mut self, state: &State, service: &Service) {
         let mut versions = state.specs.range((service.id, 0)..=(service.id, u64::MAX));
         let is_once = versions.any(|(_, version)| version.spec.is_once());
@@ -65,7 +63,6 @@ impl SelfFencingTasks {
     }
 
     /// Says what happens to containers while their nodes reach no leader.
-    #[must_use]
     pub fn outlook(&self) -> String {
         if self.services.is_empty() {
             return "containers and DNS keep working".to_owned();
@@ -87,7 +84,6 @@ impl SelfFencingTasks {
 ///
 /// A log that refuses users' changes for lack of space counts, although an only manager may still have room to replace tasks:
 /// that room is a few megabytes, on which no promise of a failover can rest.
-#[must_use]
 pub fn why_no_commits(facts: &HealthInputs<'_>) -> Option<String> {
     let (local, state) = (facts.local, facts.state?);
     if local.has_leader == Some(false) {

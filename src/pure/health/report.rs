@@ -117,8 +117,6 @@ pub struct HealthRecommendation {
     pub text: String,
 }
 
-/// Builds the report from the health inputs and the raised alarms.
-#[must_use]
 pub fn report(facts: &HealthInputs<'_>, raised: &[RaisedAlarm]) -> HealthReport {
     let mut cluster =
         facts.state.map(|state| summarize(state, facts.now, &facts.local.time_zones, &|_| true));
@@ -140,7 +138,6 @@ pub fn report(facts: &HealthInputs<'_>, raised: &[RaisedAlarm]) -> HealthReport 
 
 /// Builds a health report that covers only some of the services, from the alarms about them. The report also counts the
 /// managers and nodes.
-#[must_use]
 pub fn report_on_services(
     facts: &HealthInputs<'_>,
     raised: &[RaisedAlarm],
@@ -319,7 +316,6 @@ fn count_node(summary: &mut ClusterSummary, node: &Node) {
 }
 
 /// The state of a node as a metrics label, with few possible values.
-#[must_use]
 pub fn node_state(node: &Node) -> &'static str {
     let is_degraded = node.description.as_ref().is_some_and(|it| !it.degraded.is_empty());
     match node.status.reachability {
@@ -331,7 +327,6 @@ pub fn node_state(node: &Node) -> &'static str {
 }
 
 /// Returns the name of the node that a Raft member belongs to.
-#[must_use]
 pub fn member_name(state: &State, member: RaftId) -> Option<String> {
     let is_it = |node: &Node| node.manager.is_some_and(|it| it.raft_id == member);
     let node = state.nodes.values().find(|node| is_it(node))?;

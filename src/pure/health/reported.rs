@@ -24,7 +24,6 @@ const REPORTED: [AlarmName; 11] = [
 
 /// Returns the alarm conditions that this node reports to the managers. Each manager decides on its own when a condition
 /// has lasted long enough to raise an alarm.
-#[must_use]
 pub fn alarms_to_report(facts: &HealthInputs<'_>) -> Vec<ReportedAlarm> {
     let found = local_alarms(facts).into_iter().filter(|alarm| REPORTED.contains(&alarm.name));
     let report = |Alarm { name, subject, text }| {

@@ -18,14 +18,12 @@ pub struct RouteConflictWarnings<'a> {
 
 impl<'a> RouteConflictWarnings<'a> {
     /// Creates the generator of route conflict warnings for a snapshot of the cluster state.
-    #[must_use]
     pub const fn new(state: &'a State) -> Self {
         Self { state, conflicts: OnceCell::new() }
     }
 
     /// Returns warnings about a service's reverse proxy routes that are not served because of a host name conflict.
     /// `spec` is the service's current spec.
-    #[must_use]
     pub fn of(&self, spec: &ServiceSpec) -> Vec<String> {
         if !has_routing_labels(&spec.labels) {
             return Vec::new();

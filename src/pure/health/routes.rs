@@ -33,7 +33,6 @@ pub struct RouteBackend {
 }
 
 /// Returns the status of all routes, and notes about route labels that have no effect.
-#[must_use]
 pub fn routes(state: &State, now: Timestamp) -> (Vec<RouteStatus>, Vec<RouteDiagnostic>) {
     let (table, certificates) = (state.routes(), state.certificates());
     let members = |route: &Route| {

@@ -48,7 +48,6 @@ pub struct ServiceHealth {
 
 impl ServiceHealth {
     /// Whether the service has fewer running tasks than desired.
-    #[must_use]
     pub const fn lacks_tasks(&self) -> bool {
         self.progress.running < self.progress.wanted
     }
@@ -67,7 +66,6 @@ impl ServiceHealth {
 }
 
 /// If a task is still wanted on a node that is down, returns what is known about it.
-#[must_use]
 pub fn lost_task_note(state: &State, task: &Task) -> Option<String> {
     let node = state.node(task.node.filter(|_| task.is_live())?).filter(|it| it.is_silent())?;
     let mut volumes = task
@@ -104,13 +102,11 @@ pub(super) fn waits_for_admin(state: &State, task: &Task) -> bool {
 }
 
 /// Returns a service's progress, with the reasons why tasks are missing.
-#[must_use]
 pub fn service_health(state: &State, service: &Service) -> ServiceHealth {
     health_without(state, service, BTreeSet::new)
 }
 
 /// Like [`service_health`], but wants no task in the slots of a worker that are between two runs.
-#[must_use]
 pub fn service_health_at(state: &State, service: &Service, now: Timestamp) -> ServiceHealth {
     health_without(state, service, || slots_between_runs(state, service, now))
 }

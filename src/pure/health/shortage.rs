@@ -134,7 +134,6 @@ impl Shortages {
     }
 
     /// Returns what the host is short of, with advice; empty if it lacks nothing.
-    #[must_use]
     pub fn reason(&self) -> String {
         self.0.first().map(ToString::to_string).unwrap_or_default()
     }

@@ -67,7 +67,6 @@ impl AlarmTracker {
     }
 
     /// The alarms that are raised, the most urgent first.
-    #[must_use]
     pub fn raised(&self) -> Vec<RaisedAlarm> {
         let is_raised =
             self.known.values().filter(|(_, is_raised)| *is_raised == AlarmRaisedState::Yes);

@@ -9,13 +9,11 @@ use swarm_state::State;
 use super::alarm::{Alarm, AlarmName};
 
 /// Returns the warning that a service has for as long as it does not mount its data.
-#[must_use]
 pub fn unmounted_data_warning(state: &State, service: &Service) -> Option<String> {
     describe(state, service, &state.unmounted_data(service))
 }
 
 /// Returns the warnings about the mounts of a service that was created or updated between two states.
-#[must_use]
 pub fn mount_change_warnings(before: &State, after: &State, name: &str) -> Vec<String> {
     let Some(service) = after.service_named(name).filter(|it| !it.removing) else {
         return Vec::new();

@@ -47,7 +47,6 @@ pub enum VolumeCopyStatus {
 
 impl VolumeCopyStatus {
     /// Returns the status of the volume copy as the command line shows it.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Current => "current",
@@ -83,7 +82,6 @@ pub enum VolumeState {
 
 impl VolumeState {
     /// Returns the volume's state as the command line shows it.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::InUse => "in use",
@@ -110,7 +108,6 @@ struct VolumeWithClaims<'a> {
 
 /// Returns all volumes that nodes report or that are recorded as holding a service's data (volume claims), sorted by name
 /// and node.
-#[must_use]
 pub fn volumes(state: &State) -> Vec<VolumeRow> {
     let mut found: BTreeMap<(&str, NodeId), VolumeWithClaims<'_>> = BTreeMap::new();
     for node in state.nodes.values() {
@@ -234,7 +231,6 @@ fn volume_state(
 impl VolumeRow {
     /// Whether an alarm is about this copy of the volume: about its backups, about its standby copy, or about a service
     /// that cannot use it.
-    #[must_use]
     pub fn is_subject_of(&self, state: &State, alarm: &Alarm) -> bool {
         let is_needed = || {
             let mut claims = state.claims_on(self.node, &self.name);
@@ -261,7 +257,6 @@ impl VolumeRow {
 }
 
 /// Returns the backup schedules in the current specs of all services, by the name of the volume.
-#[must_use]
 pub fn backup_schedules(state: &State) -> BTreeMap<String, BackupPlan> {
     let mut schedules = BTreeMap::new();
     for service in state.user_services() {
@@ -277,9 +272,6 @@ pub fn backup_schedules(state: &State) -> BTreeMap<String, BackupPlan> {
 }
 
 /// Finds the volume that a user names: `NAME`, or `NODE/NAME` if several nodes have it.
-///
-/// # Errors
-/// Fails if no volume or several volumes match; the message lists the matches.
 pub fn find<'a>(rows: &'a [VolumeRow], text: &str) -> Result<&'a VolumeRow, String> {
     let (host, name) = text.split_once('/').unwrap_or(("", text));
     let is_host =

@@ -36,7 +36,6 @@ pub enum Outlook {
 
 impl Outlook {
     /// For how long the obstacle must persist until a command stops waiting; `None` if it goes on waiting.
-    #[must_use]
     pub const fn timeout(self) -> Option<Duration> {
         match self {
             // Long enough for the scheduler to react to a change that was just made.
@@ -57,7 +56,6 @@ pub struct Obstacle {
 }
 
 /// Returns the most serious obstacle of a service. Tasks that are starting or failing on their nodes are none.
-#[must_use]
 pub fn obstacle(state: &State, service: &Service, now: Timestamp) -> Option<Obstacle> {
     let spec = state.current_spec(service)?;
     let waiting = WaitingService { state, service, spec, now };

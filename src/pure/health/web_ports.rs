@@ -77,7 +77,6 @@ pub(super) fn alarms(state: &State) -> impl Iterator<Item = Alarm> + use<> {
 }
 
 /// Returns warnings about port conflicts that involve a service whose spec has just been stored.
-#[must_use]
 pub fn web_port_conflicts(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let mut ports = spec.endpoint_spec.iter().flat_map(|it| &it.ports);
     if !spec.labels.contains_key(ROUTE) && !ports.any(|it| WEB_PORTS.contains(&it.published_port)) {

@@ -37,13 +37,11 @@ pub struct DirtySet {
 impl ObjectsToReplan {
     /// Returns an empty set of changed objects. Given this set, the planner only reacts to the passing of time and to
     /// node heartbeats.
-    #[must_use]
     pub fn none() -> Self {
         Self::Some(DirtySet::default())
     }
 
     /// The objects that a planning pass must examine after these state change events.
-    #[must_use]
     pub fn from_events(view: &View, events: &[Event]) -> Self {
         if view.changes_ingress_members(events) || events.iter().any(changes_probe_results) {
             return Self::All;
@@ -74,7 +72,6 @@ impl ObjectsToReplan {
 
     /// Returns the objects that the planner must examine again because the timers that its earlier runs set for them have
     /// expired.
-    #[must_use]
     pub fn due(timers: &[(Timestamp, ObjectKey)], now: Timestamp) -> Self {
         let mut dirty = Self::none();
         timers.iter().filter(|(at, _)| *at <= now).for_each(|(_, key)| dirty.mark(*key));

@@ -236,7 +236,6 @@ pub struct Plan {
 
 impl Plan {
     /// Whether the planner found nothing to do now.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty() && self.effect.is_none()
     }
@@ -325,7 +324,6 @@ fn allocate_and_schedule(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan])
 }
 
 /// Decides how the cluster state should change. This is a pure function: equal arguments give equal plans.
-#[must_use]
 pub fn plan(view: &View, observed: &LeaderObservations, dirty: &ObjectsToReplan) -> Plan {
     Planner::default().plan(view, observed, dirty)
 }

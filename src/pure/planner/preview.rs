@@ -24,7 +24,6 @@ const DELAYED_BY_BUDGET: &str =
     "the disruption budget lets the task stop only after earlier replacements are ready";
 
 /// Returns the tasks that would stop, move, wait or start if `node` replaced the stored node with the same ID.
-#[must_use]
 pub fn preview_node_update(
     view: &View,
     node: &Node,

@@ -34,7 +34,6 @@ const BACKOFF_THRESHOLD: usize = 4;
 /// The maximum restart backoff, unless the policy's own delay is longer.
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// The minimum restart backoff.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Whether a slot needs a new task.

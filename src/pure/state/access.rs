@@ -39,9 +39,6 @@ type AuthorizationResult = Result<(), String>;
 impl State {
     /// Checks that an account may make all of these changes. Each object is checked in its current and its requested
     /// form, along with the objects that it refers to.
-    ///
-    /// # Errors
-    /// Returns the first change that is denied, and the permission that it requires.
     pub fn authorize(&self, account: &Account, changes: &[Change]) -> AuthorizationResult {
         if account.is_admin() {
             return Ok(());
@@ -51,7 +48,6 @@ impl State {
     }
 
     /// Returns some changes together with the records that keep an admin's credentials and retentions from deployers later.
-    #[must_use]
     pub fn with_admin_ownership(
         &self,
         author: ChangeAuthorRole,
@@ -65,13 +61,11 @@ impl State {
     }
 
     /// The stack of a service according to its current spec; empty if it has none.
-    #[must_use]
     pub fn stack_of_service(&self, service: ServiceId) -> &str {
         stack_of(self.labels_of_service(service))
     }
 
     /// The labels of a service, as its current spec has them.
-    #[must_use]
     pub fn labels_of_service(&self, service: ServiceId) -> &Labels {
         let spec = self.service(service).and_then(|it| self.current_spec(it));
         spec.map_or(NO_LABELS, |spec| &spec.labels)

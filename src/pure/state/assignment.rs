@@ -44,7 +44,6 @@ pub struct Assignments {
 }
 
 /// Computes a node's assignments.
-#[must_use]
 pub fn for_node(node: NodeId, index: &AssignmentIndex) -> Assignments {
     Assignments::new(node, Arc::new(own(index, node)), index)
 }
@@ -74,7 +73,6 @@ fn own(index: &AssignmentIndex, node: NodeId) -> AssignmentSet {
 impl State {
     /// Returns a task's spec version as its node gets it: with the backup labels of the service's current version, and with no
     /// retention that is shorter than an admin's.
-    #[must_use]
     pub fn assigned_version(&self, task: &Task) -> Option<Arc<SpecVersion>> {
         let version = self.spec(task.service, task.spec)?;
         let service = self.service(task.service).filter(|it| it.current != task.spec);
@@ -90,7 +88,6 @@ impl State {
 impl View {
     /// Returns the current version of a live task's service, if cluster images are involved in the changes since the task's
     /// version. The task's node gets that version, and may fetch its images before it has a task of it.
-    #[must_use]
     pub fn version_to_prefetch(&self, task: &Task) -> Option<&Arc<SpecVersion>> {
         let service =
             self.service(task.service).filter(|it| it.current > task.spec && task.is_live())?;
@@ -122,7 +119,6 @@ impl Assignments {
 
     /// Returns the part of a node's assignments that is the same for other nodes in its networks, such as endpoints and
     /// peers.
-    #[must_use]
     pub const fn shared(&self) -> &NetworkWideAssignments {
         &self.shared
     }
@@ -130,7 +126,6 @@ impl Assignments {
     /// Returns the changes to send to a node's agent that has the `earlier` assignments, or all assignment items if it
     /// has none. `others` holds the changes, over the same period, to the items that several nodes share, such as
     /// endpoints and peers.
-    #[must_use]
     pub fn since(
         &self,
         earlier: Option<&Self>,
@@ -169,7 +164,6 @@ impl Assignments {
     }
 
     /// Whether a key names an assignment item that the nodes of a network share, such as an endpoint set or a peer.
-    #[must_use]
     pub fn shares(&self, key: &AssignmentItemKey) -> bool {
         self.shared.item(key).is_some()
     }

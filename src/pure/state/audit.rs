@@ -18,7 +18,6 @@ const MAX_WRITE_DELAY: Duration = Duration::from_secs(3);
 
 impl State {
     /// The newest record of the audit log.
-    #[must_use]
     pub fn last_record(&self) -> Option<&Arc<AuditRecord>> {
         // Audit records are numbered consecutively, so the last number follows from the first.
         let first = self.audit.values().next()?.number;
@@ -27,7 +26,6 @@ impl State {
 
     /// Returns the sequence numbers of the audit records after record `last`, if the first of them is old enough that a
     /// manager should have written it to its audit log files by now.
-    #[must_use]
     pub fn overdue_audit_records(&self, last: u64, now: Timestamp) -> Option<RangeInclusive<u64>> {
         let (_, next) = self.audit.range(last + 1..).next()?;
         let is_overdue = next.number > last + 1 || now.since(next.at) > MAX_WRITE_DELAY;

@@ -23,14 +23,12 @@ use crate::SecretOrConfig;
 
 impl State {
     /// The audit events for applying changes to this state, one per object. The caller fills in who made them.
-    #[must_use]
     pub fn audit_events(&self, changes: &[Change]) -> Vec<AuditEvent> {
         let builder = AuditEventBuilder { state: self, changes };
         changes.iter().flat_map(|change| builder.change(change)).collect()
     }
 
     /// The audit record of an automatic rollback, which gives a service this new version.
-    #[must_use]
     pub fn rollback_record(&self, service: &Service, version: &Arc<SpecVersion>) -> Change {
         let object = Object::SpecVersion(Arc::clone(version));
         let changes = &[Change::Put { object, expect: Precondition::Absent }];

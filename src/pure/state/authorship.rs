@@ -19,7 +19,6 @@ pub(super) fn stored_rules(service: &Service, spec: &ServiceSpec) -> BTreeSet<Ne
 
 impl State {
     /// The network policy rules of a service that an admin set. Rules that earlier releases stored count as an admin's.
-    #[must_use]
     pub fn admin_rules_of(&self, service: &Service) -> Vec<NetworkRule> {
         let spec = self.current_spec(service);
         let rules = spec.map(|spec| stored_rules(service, spec)).unwrap_or_default();
@@ -37,10 +36,7 @@ impl State {
     }
 
     /// Records in the services and spec versions in `changes` whether an admin or a deployer added each new network
-    /// policy rule and volume mount.
-    ///
-    /// # Errors
-    /// Fails if an admin adds a rule that a deployer's rule would override.
+    /// policy rule and volume mount. Fails if an admin adds a rule that a deployer's rule would override.
     pub fn record_authorship(
         &self,
         author: ChangeAuthorRole,

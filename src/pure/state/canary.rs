@@ -102,9 +102,6 @@ impl State {
     /// Finds the primary service that a spec's canary label names; `None` if the spec has no such label, or if that
     /// service does not exist. A primary service that is being removed still counts, so that its network policy rules
     /// apply until the canary's tasks have stopped.
-    ///
-    /// # Errors
-    /// Fails if the named service cannot have this canary.
     pub fn resolve_canary(
         &self,
         spec: &ServiceSpec,
@@ -135,7 +132,6 @@ impl State {
         }
     }
 
-    /// Returns the primary service of a canary, given the canary's spec.
     pub fn primary_of(&self, spec: &ServiceSpec) -> Option<PrimaryService<'_>> {
         self.resolve_canary(spec).ok().flatten()
     }
@@ -197,7 +193,6 @@ impl State {
     }
 
     /// The autoscaling policy that applies to a service: its own, or the one that it inherits as a canary.
-    #[must_use]
     pub fn autoscaling_policy(&self, service: &Service) -> Option<Autoscale> {
         if service.autoscale.is_none() && self.canary_versions.is_empty() {
             return None;

@@ -132,7 +132,6 @@ pub enum ObjectKey {
     Cluster,
     Node(NodeId),
     Service(ServiceId),
-    /// The key of one version of a service's spec.
     SpecVersion(ServiceId, VersionNumber),
     Task(TaskId),
     Network(NetworkId),
@@ -156,7 +155,6 @@ pub enum ObjectKey {
 
 impl Object {
     /// The key under which the object is kept.
-    #[must_use]
     pub fn key(&self) -> ObjectKey {
         match self {
             Self::Cluster(_) => ObjectKey::Cluster,
@@ -179,7 +177,6 @@ impl Object {
     }
 }
 
-/// The precondition of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Precondition {
     /// The object must not exist. If an identical object exists, the change counts as a successful retry.
@@ -270,7 +267,6 @@ fn plural(by: &str) -> &'static str {
 /// A notification that an object was created, updated or removed at a revision.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
-    /// The kind of the change.
     pub kind: EventKind,
     /// The object after the change; for a removal, its last state.
     pub object: Object,

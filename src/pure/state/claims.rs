@@ -30,7 +30,6 @@ impl State {
     }
 
     /// How a task's node says that it keeps the task from running beside its successor; `None` if the task may run twice.
-    #[must_use]
     pub fn fencing_of(&self, task: &Task) -> Option<FencingMode> {
         let node = self.node(task.node?)?;
         let version = self.spec(task.service, task.spec)?;
@@ -44,7 +43,6 @@ impl State {
 
     /// Returns a node as a restore of this state must store it, if that differs. The lost changes may have exempted any of its
     /// tasks from fencing, so all count as exempt until it reports again.
-    #[must_use]
     pub fn with_presumed_exemptions(&self, node: &Node) -> Option<Node> {
         let is_fenced =
             |it: &&Arc<Task>| it.is_live() && self.fencing_of(it) == Some(FencingMode::Leader);
@@ -59,7 +57,6 @@ impl State {
 
     /// Returns what an admin must do before a volume can be given another current copy, if a task may write to the copy on
     /// a silent node for ever.
-    #[must_use]
     pub fn unfenced_writer_advice(&self, node: NodeId, volume: &str) -> Option<String> {
         let node = self.node(node).filter(|it| {
             // The node may follow a withdrawal that it has not confirmed yet.
@@ -81,13 +78,11 @@ impl State {
     }
 
     /// Whether a task is on an unreachable node, so that its status may be out of date.
-    #[must_use]
     pub fn is_on_unreachable_node(&self, task: &Task) -> bool {
         task.node.is_some_and(|id| self.unreachable_nodes.get(&id).is_some())
     }
 
     /// Whether a task cannot start yet because an earlier task of its slot is still stopping.
-    #[must_use]
     pub fn waits_for_predecessor(&self, task: &Task) -> bool {
         let stops = |it: &Arc<Task>| {
             it.slot == task.slot && it.may_run() && it.desired > TaskState::Running
@@ -99,7 +94,6 @@ impl State {
 
     /// Describes a conflict between a spec's volume options and existing volumes of the same name. An engine never
     /// changes the options of a volume.
-    #[must_use]
     pub fn volume_options_conflict(&self, spec: &ServiceSpec) -> Option<String> {
         let mut mounts = spec.task_template.containers().flat_map(|it| &it.mounts);
         mounts.find_map(|mount| {

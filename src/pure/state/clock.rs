@@ -33,7 +33,6 @@ pub struct ClockCorrection {
 impl State {
     /// The time at which a leader writes an entry even if nothing has changed, so that only an outage leaves a longer gap. That
     /// gap does not age a standby copy, so its start must be known as precisely as the copy's time.
-    #[must_use]
     pub fn next_entry_due(&self) -> Timestamp {
         let standbys = self.claims.values().filter_map(|it| it.standby.as_ref());
         let shortest = standbys.filter(|it| it.is_for_failover).map(|it| it.every).min();
@@ -42,14 +41,12 @@ impl State {
     }
 
     /// At the start of a term at `now`, the time by which the last leader had ended; `None` if that may be just now.
-    #[must_use]
     pub fn outage_start(&self, now: Timestamp) -> Option<Timestamp> {
         let end = self.next_entry_due().after(ENTRY_DELAY);
         (end < now && self.format().has(Format::OUTAGE_TIMES)).then_some(end)
     }
 
     /// Returns cluster time for a new leader whose wall clock shows `wall`.
-    #[must_use]
     pub fn time_of_new_term(&self, wall: Timestamp) -> Timestamp {
         let is_doubtful = wall.since(self.clock) > MAX_PLAUSIBLE_OUTAGE;
         if is_doubtful { self.clock } else { wall.max(self.clock) }
@@ -57,7 +54,6 @@ impl State {
 
     /// Returns the correction that sets cluster time back from `now` to `wall`. The timestamps before the last gap in which the
     /// clock may have jumped that far are taken to be right.
-    #[must_use]
     pub fn clock_correction(&self, now: Timestamp, wall: Timestamp) -> ClockCorrection {
         let by = now.since(wall);
         let metas = self.objects().filter_map(|it| it.meta());

@@ -27,7 +27,6 @@ const MAX_EXAMINED_SLOTS: u32 = 256;
 
 impl Change {
     /// Returns the change that stores a cluster volume, unless it has changed since it was read.
-    #[must_use]
     pub fn update_cluster_volume(volume: ClusterVolume) -> Self {
         let expect = Precondition::At(volume.meta.revision);
         Self::Put { object: Object::ClusterVolume(Arc::new(volume)), expect }
@@ -36,32 +35,27 @@ impl Change {
 
 impl State {
     /// Looks up a cluster volume by its name.
-    #[must_use]
     pub fn cluster_volume_named(&self, name: &str) -> Option<&Arc<ClusterVolume>> {
         self.cluster_volumes.values().find(|it| it.spec.name == name)
     }
 
     /// Looks up a cluster volume by its name or its full ID.
-    #[must_use]
     pub fn find_cluster_volume(&self, text: &str) -> Option<&Arc<ClusterVolume>> {
         let by_id = || self.cluster_volumes.get(&text.parse::<ClusterVolumeId>().ok()?);
         self.cluster_volume_named(text).or_else(by_id)
     }
 
     /// Returns the storage classes, sorted by name.
-    #[must_use]
     pub fn storage_classes(&self) -> &[StorageClass] {
         self.cluster.as_ref().map_or(&[], |it| &it.spec.storage_classes)
     }
 
     /// Looks up a storage class by its name.
-    #[must_use]
     pub fn storage_class(&self, name: &str) -> Option<&StorageClass> {
         self.storage_classes().iter().find(|it| it.name == name)
     }
 
     /// Looks up a snapshot and its volume.
-    #[must_use]
     pub fn volume_snapshot(
         &self,
         reference: &SnapshotReference,
@@ -79,7 +73,6 @@ impl State {
     }
 
     /// Whether a task with this spec may hold a cluster volume that its successor on another node must wait for.
-    #[must_use]
     pub fn needs_exclusive_cluster_volume(&self, spec: &ServiceSpec) -> bool {
         spec.cluster_volume_requests(Slot::Number(1)).iter().any(|request| {
             let mut volumes = self.cluster_volumes_for(request);
@@ -100,7 +93,6 @@ impl State {
     }
 
     /// Returns the services that name a cluster volume in their current spec, or have a task that may be using it.
-    #[must_use]
     pub fn services_using_cluster_volume(&self, volume: &ClusterVolume) -> Vec<&Service> {
         let selector = ClusterVolumeSelector::Name(volume.spec.name.clone());
         let names_it = |service: &Service| {
@@ -120,7 +112,6 @@ impl State {
     }
 
     /// Describes each reason why a cluster volume is stuck, with the next step for the user.
-    #[must_use]
     pub fn cluster_volume_problems(&self, volume: &ClusterVolume) -> Vec<String> {
         let due = self.due_operations(volume);
         let failures = volume.status.failures.iter().filter(|it| due.contains(&it.operation));
@@ -155,7 +146,6 @@ impl State {
     }
 
     /// Returns another cluster volume that stands for the same volume of the same plugin.
-    #[must_use]
     pub fn cluster_volume_with_same_data(&self, volume: &ClusterVolume) -> Option<&ClusterVolume> {
         let id = &volume.status.provisioned.as_ref()?.volume_id;
         self.cluster_volumes.values().map(Arc::as_ref).find(|other| {

@@ -16,7 +16,6 @@ use super::{Object, ObjectKey};
 
 impl ObjectKey {
     /// The kind of the object as text, for messages to users.
-    #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::Cluster => "cluster",
@@ -39,7 +38,6 @@ impl ObjectKey {
     }
 
     /// The id of the object as text, for messages to users.
-    #[must_use]
     pub fn id_text(&self) -> String {
         match self {
             Self::Cluster => "default".to_owned(),
@@ -64,7 +62,6 @@ impl ObjectKey {
 
 impl Object {
     /// The object's times and revisions; `None` for spec versions, which never change.
-    #[must_use]
     pub fn meta(&self) -> Option<Meta> {
         match self {
             Self::Cluster(it) => Some(it.meta),

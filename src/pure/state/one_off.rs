@@ -30,7 +30,6 @@ fn may_start_exclusive_replica(service: &Service, spec: &ServiceSpec, slot: Slot
 }
 
 /// Returns the error for any change of a one-off task.
-#[must_use]
 pub fn one_off_change_refusal(name: &str) -> String {
     format!("{name} is a one-off task and cannot be changed: `swarm service rm {name}` ends it")
 }
@@ -68,9 +67,6 @@ impl State {
     /// Checks that a one-off task would not run alongside the replica that it is modelled on, if that replica must never
     /// run twice at the same time (at-most-once). `own` is the name of the internal service that represents the one-off
     /// task, if that service exists already.
-    ///
-    /// # Errors
-    /// Names the container that may run, and the next step.
     pub fn check_replica_is_idle(
         &self,
         service: &Service,
@@ -116,11 +112,9 @@ impl State {
         })
     }
 
-    /// Chooses the node for a one-off task, based on where the replica that it is modelled on has its volumes.
-    ///
-    /// # Errors
-    /// Fails if the replica's data is unavailable, or if the replica has no data yet. Only the service's own tasks create
-    /// its volumes, so that the cluster records where the data is.
+    /// Chooses the node for a one-off task, based on where the replica that it is modelled on has its volumes. Fails if the
+    /// replica's data is unavailable, or if the replica has no data yet. Only the service's own tasks create its volumes, so
+    /// that the cluster records where the data is.
     pub fn one_off_node(
         &self,
         service: &Service,
@@ -171,9 +165,6 @@ impl State {
 
     /// Checks that state changes do not modify a one-off task, and do not start a replica that must never run twice at
     /// the same time (at-most-once) while a one-off copy of that replica exists.
-    ///
-    /// # Errors
-    /// Names the one-off task and the command that removes it.
     pub fn check_one_off_conflicts(&self, changes: &[Change]) -> Result<(), String> {
         for (one_off, own) in self.one_offs() {
             let (name, Some(template)) = (&one_off.name, own.one_off_template()) else { continue };

@@ -43,16 +43,12 @@ impl QuotaUsage {
 
 impl State {
     /// Whether the changes concern a service in a stack that has a quota.
-    #[must_use]
     pub fn changes_stack_with_quota(&self, changes: &[Change]) -> bool {
         self.changed_services(changes).any(|(_, spec)| self.quota_of(spec).is_some())
     }
 
     /// Checks that the changes keep every stack within its quota. A stack that already exceeds its quota may make changes
     /// that take no more of that resource.
-    ///
-    /// # Errors
-    /// Names the stack, the resource and the command that raises the quota.
     pub fn check_quotas(&self, changes: &[Change]) -> Result<(), String> {
         let changed: Vec<_> = self.changed_services(changes).collect();
         let ids: BTreeSet<_> = changed.iter().map(|(service, _)| service.id).collect();

@@ -9,13 +9,11 @@ use crate::State;
 
 impl State {
     /// Returns the name of a node if it selects that node in a command line, and otherwise the node's ID.
-    #[must_use]
     pub fn node_reference(&self, node: &Node) -> String {
         self.name_or_id(node.id, node.title())
     }
 
     /// Returns the `NODE/VOLUME` that selects a copy of a volume in a command line. The node may have been removed.
-    #[must_use]
     pub fn volume_reference(&self, node: NodeId, volume: &str) -> String {
         let claims = || self.claim_table.on_volume(volume);
         let recorded = || claims().find(|it| it.node == node).map(|it| it.host.clone());
@@ -39,14 +37,12 @@ impl State {
     }
 
     /// Returns the command that removes a lost node.
-    #[must_use]
     pub fn node_removal_command(&self, node: &Node) -> String {
         removal_command(node, &self.node_reference(node))
     }
 }
 
 /// Returns the command that removes a lost node, which `reference` selects. `node rm` refuses a manager.
-#[must_use]
 pub fn removal_command(node: &Node, reference: &str) -> String {
     let is_member = node.manager.is_some_and(|it| it.membership != Membership::Removed);
     if is_member || node.spec.role == Role::Manager {

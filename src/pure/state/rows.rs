@@ -57,7 +57,6 @@ impl State {
     }
 
     /// Looks up an object of the cluster state by its key.
-    #[must_use]
     pub fn object(&self, key: &ObjectKey) -> Option<Object> {
         match key {
             ObjectKey::Cluster => self.cluster.clone().map(Object::Cluster),

@@ -53,13 +53,11 @@ pub enum SecretOrConfigConsumer {
 
 impl SecretOrConfigConsumer {
     /// Whether this consumer of a secret can switch to another secret without being reconfigured.
-    #[must_use]
     pub const fn takes_any_replacement(&self) -> bool {
         matches!(self, Self::Certificate(_))
     }
 
     /// Whether this consumer would stop working at once without the secret or config.
-    #[must_use]
     pub const fn is_current(&self) -> bool {
         !matches!(
             self,
@@ -127,7 +125,6 @@ fn current_consumers(key: ObjectKey, uses: Vec<SecretOrConfigUse>) -> Vec<Secret
 
 impl State {
     /// Returns everything that currently depends on a secret, such as services, backups and routes.
-    #[must_use]
     pub fn users_of_secret(&self, secret: &Secret, now: Timestamp) -> Vec<SecretOrConfigConsumer> {
         let mut uses = self.uses_by_services();
         uses.extend(self.uses_by_settings());
@@ -138,7 +135,6 @@ impl State {
     }
 
     /// Returns everything that currently depends on a config, such as services and error pages.
-    #[must_use]
     pub fn users_of_config(&self, config: &Config) -> Vec<SecretOrConfigConsumer> {
         let mut uses = self.uses_by_services();
         uses.extend(self.uses_by_settings());
@@ -146,7 +142,6 @@ impl State {
     }
 
     /// Returns the consumers of all secrets and configs, including those that only a rollback would have.
-    #[must_use]
     pub fn secret_or_config_consumers(
         &self,
         now: Timestamp,

@@ -16,7 +16,6 @@ pub enum SecretOrConfig {
 }
 
 impl SecretOrConfig {
-    #[must_use]
     pub const fn kind(&self) -> SecretOrConfigKind {
         match self {
             Self::Secret(_) => SecretOrConfigKind::Secret,
@@ -24,7 +23,6 @@ impl SecretOrConfig {
         }
     }
 
-    #[must_use]
     pub fn key(&self) -> ObjectKey {
         match self {
             Self::Secret(it) => ObjectKey::Secret(it.id),
@@ -32,7 +30,6 @@ impl SecretOrConfig {
         }
     }
 
-    #[must_use]
     pub fn meta(&self) -> Meta {
         match self {
             Self::Secret(it) => it.meta,
@@ -40,7 +37,6 @@ impl SecretOrConfig {
         }
     }
 
-    #[must_use]
     pub fn spec(&self) -> &SecretOrConfigSpec {
         match self {
             Self::Secret(it) => &it.spec,
@@ -48,7 +44,6 @@ impl SecretOrConfig {
         }
     }
 
-    #[must_use]
     pub fn data(&self) -> &[u8] {
         match self {
             Self::Secret(it) => it.data.expose(),
@@ -56,7 +51,6 @@ impl SecretOrConfig {
         }
     }
 
-    #[must_use]
     pub fn set_value(&self) -> Option<&SetValue> {
         match self {
             Self::Secret(it) => it.set_value.as_ref(),
@@ -65,7 +59,6 @@ impl SecretOrConfig {
     }
 
     /// Whether the content is a deployer's, which no admin has sent since.
-    #[must_use]
     pub fn is_unconfirmed(&self) -> bool {
         match self {
             Self::Secret(it) => it.is_unconfirmed,
@@ -118,7 +111,6 @@ impl SecretOrConfig {
         }
     }
 
-    #[must_use]
     pub fn to_object(&self) -> Object {
         match self {
             Self::Secret(it) => Object::Secret(Arc::clone(it)),
@@ -126,7 +118,6 @@ impl SecretOrConfig {
         }
     }
 
-    #[must_use]
     pub fn consumers(&self, state: &State, now: Timestamp) -> Vec<SecretOrConfigConsumer> {
         match self {
             Self::Secret(it) => state.users_of_secret(it, now),
@@ -156,7 +147,6 @@ impl State {
         self.configs.get(&id).map(Into::into)
     }
 
-    #[must_use]
     pub fn secret_or_config_named(
         &self,
         kind: SecretOrConfigKind,
@@ -168,7 +158,6 @@ impl State {
         }
     }
 
-    #[must_use]
     pub fn secrets_or_configs(&self, kind: SecretOrConfigKind) -> Vec<SecretOrConfig> {
         match kind {
             SecretOrConfigKind::Secret => self.secrets.values().map(Into::into).collect(),

@@ -40,7 +40,6 @@ impl fmt::Display for ServiceChange {
 impl State {
     /// Returns the known changes of a service with their times, oldest first. The state records the deployments of stacks
     /// and a service's last update. Earlier updates are found in `points`, a series whose steps have the length `step`.
-    #[must_use]
     pub fn service_changes(
         &self,
         service: &Service,

@@ -13,7 +13,6 @@ use super::{ObjectKey, SecretOrConfig, State};
 
 impl SecretOrConfig {
     /// The stack and the name by which its files mean this object, if it is a stack's own value.
-    #[must_use]
     pub fn external_name(&self) -> Option<(&str, &str)> {
         let stack = stack_of(&self.spec().labels);
         let name = name_in_file(stack, &self.spec().name)?;
@@ -102,7 +101,6 @@ impl State {
     }
 
     /// Returns the services whose current version or live tasks get one of these values.
-    #[must_use]
     pub fn services_with_values(&self, values: &[SecretOrConfig]) -> Vec<Arc<Service>> {
         let is_user = |service: &&Arc<Service>| {
             let live = self.tasks_of(service.id).filter(|it| it.is_live()).map(|it| it.spec);
@@ -115,13 +113,11 @@ impl State {
     }
 
     /// Whether a service gets new values with its next run, because a restart would repeat its work.
-    #[must_use]
     pub fn gets_values_with_next_run(&self, service: &Service) -> bool {
         self.current_spec(service).is_some_and(|it| it.mode.is_job() || self.runs_once(service, it))
     }
 
     /// Returns the spec with which a user of these values gets them once they are stored; `None` if it needs no new spec.
-    #[must_use]
     pub fn spec_for_values(
         &self,
         service: &Service,

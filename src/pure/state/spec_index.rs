@@ -114,7 +114,6 @@ impl State {
     }
 
     /// The given services, and those that have shared a network or a stack with them in any stored version.
-    #[must_use]
     pub fn with_neighbours(&self, services: &BTreeSet<ServiceId>) -> BTreeSet<ServiceId> {
         let specs = services.iter().filter_map(|id| self.current_spec(self.service(*id)?));
         let mut groups: BTreeSet<_> = specs.flat_map(|it| ServiceGroup::all_of(it)).collect();

@@ -22,13 +22,11 @@ use super::State;
 
 impl State {
     /// Looks up a stack by its name. A stack that has not changed since its history could begin has no object yet.
-    #[must_use]
     pub fn stack_named(&self, name: &str) -> Option<&Arc<Stack>> {
         self.stacks.get(&Stack::id_of(name))
     }
 
     /// Returns the stored files of a deployment.
-    #[must_use]
     pub fn deploy_files(&self, stack: StackId, id: StackContentId) -> Option<&[DeployFile]> {
         match &self.stack_contents.get(&(stack, id))?.body {
             StackContentBody::Files(files) => Some(files),
@@ -54,7 +52,6 @@ impl State {
     }
 
     /// Whether any service, network, secret or config belongs to a stack.
-    #[must_use]
     pub fn stack_has_objects(&self, stack: &str) -> bool {
         let networks = self.networks.values().filter(|it| !it.removing).map(|it| &it.labels);
         let secrets = self.secrets.values().map(|it| &it.spec.labels);
@@ -64,7 +61,6 @@ impl State {
     }
 
     /// Takes a snapshot of a stack's services and networks as they are now.
-    #[must_use]
     pub fn stack_snapshot(&self, stack: &str) -> StackSnapshot {
         let (mut services, mut attached) = (BTreeMap::new(), BTreeSet::new());
         for (service, spec) in self.stack_services(stack) {

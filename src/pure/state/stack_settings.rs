@@ -9,13 +9,11 @@ use crate::{Change, Object, ObjectKey, Precondition, State};
 
 impl State {
     /// Returns a copy of a stack, which is empty if the state has none with this name.
-    #[must_use]
     pub fn stack_or_new(&self, name: &str) -> Stack {
         self.stack_named(name).map_or_else(|| Stack::new(name), |it| Stack::clone(it))
     }
 
     /// Returns the change that stores an edited stack, or removes an empty one; `None` if it is unchanged.
-    #[must_use]
     pub fn stack_change(&self, stack: Stack) -> Option<Change> {
         let stored = self.stacks.get(&stack.id);
         if stored.map_or_else(|| stack.is_empty(), |it| **it == stack) {
@@ -30,7 +28,6 @@ impl State {
     }
 
     /// Returns the mask for the variables of a stack and of its git source.
-    #[must_use]
     pub fn variable_mask(&self, stack: &str) -> VariableMask {
         let stored = self.stack_named(stack).into_iter().flat_map(|it| &it.variables.0);
         let of_git = self.git_source(stack).into_iter().flat_map(|it| &it.spec.variables);

@@ -6,7 +6,6 @@ use super::State;
 
 impl State {
     /// Adapts timings to the cluster's size and to its heartbeat period.
-    #[must_use]
     pub fn timing(&self, base: Timing) -> Timing {
         let period = self.cluster.as_ref().and_then(|it| it.spec.dispatcher.chosen_period());
         base.for_nodes(self.nodes.len()).with_heartbeat_period(period.unwrap_or_default())

@@ -25,13 +25,11 @@ pub struct View {
 
 impl View {
     /// Wraps a cluster state in a read-only snapshot.
-    #[must_use]
     pub fn new(state: State) -> Self {
         Self { state: Arc::new(state) }
     }
 
     /// A mutable copy of the state, for dry runs. O(1).
-    #[must_use]
     pub fn scratch(&self) -> State {
         (*self.state).clone()
     }
@@ -48,49 +46,38 @@ impl Deref for View {
 impl State {
     /// Returns the version of the replicated state's data format that all managers currently write. `format().has(…)`
     /// tells whether a feature that needs a certain version may be used.
-    #[must_use]
     pub fn format(&self) -> Format {
         self.cluster.as_ref().map_or(Format::FIRST, |cluster| cluster.format)
     }
 
     /// Whether work on the whole state may take so long that it needs a blocking thread, or it would delay heartbeats.
-    #[must_use]
     pub fn is_large(&self) -> bool {
         self.tasks.len() >= 1_000
     }
 
     /// Looks up a node by ID.
-    #[must_use]
     pub fn node(&self, id: NodeId) -> Option<&Arc<Node>> {
         self.nodes.get(&id)
     }
 
     /// Looks up a service by ID.
-    #[must_use]
     pub fn service(&self, id: ServiceId) -> Option<&Arc<Service>> {
         self.services.get(&id)
     }
 
     /// The service with a name. All lookups by name ignore case.
-    #[must_use]
     pub fn service_named(&self, name: &str) -> Option<&Arc<Service>> {
         self.service_names.get(&index_name(name)).and_then(|id| self.services.get(&**id))
     }
 
-    /// The secret with a name.
-    #[must_use]
     pub fn secrets_named(&self, name: &str) -> Option<&Arc<Secret>> {
         self.secret_names.get(&index_name(name)).and_then(|id| self.secrets.get(&**id))
     }
 
-    /// The config with a name.
-    #[must_use]
     pub fn configs_named(&self, name: &str) -> Option<&Arc<Config>> {
         self.config_names.get(&index_name(name)).and_then(|id| self.configs.get(&**id))
     }
 
-    /// The network with a name.
-    #[must_use]
     pub fn networks_named(&self, name: &str) -> Option<&Arc<Network>> {
         self.network_names.get(&index_name(name)).and_then(|id| self.networks.get(&**id))
     }
@@ -111,7 +98,6 @@ impl State {
     /// The cluster networks that a spec's tasks join: those that the spec names, as far as they
     /// exist, or the default network if it names none. The engine's own `host` and `none` are left
     /// out.
-    #[must_use]
     pub fn networks_of(&self, spec: &ServiceSpec) -> Vec<NetworkId> {
         let template = &spec.task_template.networks;
         let named = if template.is_empty() { &spec.networks } else { template };
@@ -131,7 +117,6 @@ impl State {
     }
 
     /// The network that a user means by a name or an id.
-    #[must_use]
     pub fn network_by_target(&self, target: &str) -> Option<NetworkId> {
         if let Some(network) = self.networks_named(target) {
             return Some(network.id);
@@ -141,7 +126,6 @@ impl State {
 
     /// Whether a network with this name or id exists and is not being removed, so that services may
     /// join.
-    #[must_use]
     pub fn has_network(&self, target: &str) -> bool {
         let network = self.network_by_target(target).and_then(|id| self.networks.get(&id));
         network.is_some_and(|network| !network.removing)
@@ -149,7 +133,6 @@ impl State {
 
     /// The network over which a node forwards a service's published ports, unless it is in the tasks' primary network: the
     /// non-internal network with the lowest ID in which the service has a virtual IP.
-    #[must_use]
     pub fn ingress_network(&self, service: &Service) -> Option<NetworkId> {
         service
             .virtual_ips
@@ -161,7 +144,6 @@ impl State {
 
     /// The network over which the reverse proxy reaches the tasks of a service with this spec, unless its node is in their
     /// primary network; `None` if the service has no routes.
-    #[must_use]
     pub fn proxy_network(
         &self,
         spec: &ServiceSpec,
@@ -179,7 +161,6 @@ impl State {
     }
 
     /// Whether Traefik labels are served by the built-in reverse proxy or by a Traefik service.
-    #[must_use]
     pub fn traefik_labels(&self) -> TraefikLabelOwner {
         let runs = self.services_with(SpecFeature::Traefik).any(|(it, _)| self.runs_traefik(it));
         if runs { TraefikLabelOwner::TraefikService } else { TraefikLabelOwner::BuiltInProxy }
@@ -187,7 +168,6 @@ impl State {
 
     /// Whether a service runs a Traefik that an admin deployed. If so, that Traefik serves all Traefik labels instead of
     /// the built-in reverse proxy.
-    #[must_use]
     pub fn runs_traefik(&self, service: &Service) -> bool {
         let version = self.spec(service.id, service.current).filter(|_| !service.removing);
         version.is_some_and(|it| {
@@ -197,8 +177,6 @@ impl State {
         })
     }
 
-    /// A version of a service's spec.
-    #[must_use]
     pub fn spec(&self, service: ServiceId, number: VersionNumber) -> Option<&Arc<SpecVersion>> {
         self.specs.get(&(service, number))
     }
@@ -219,13 +197,11 @@ impl State {
         })
     }
 
-    #[must_use]
     pub fn current_spec(&self, service: &Service) -> Option<&Arc<ServiceSpec>> {
         self.spec(service.id, service.current).map(|version| &version.spec)
     }
 
     /// Whether a task's spec differs from its service's current spec in a way that requires replacing the task.
-    #[must_use]
     pub fn is_outdated(&self, service: &Service, task: &Task) -> bool {
         if task.spec == service.current {
             return false;
@@ -240,7 +216,6 @@ impl State {
     }
 
     /// Looks up a task by ID.
-    #[must_use]
     pub fn task(&self, id: TaskId) -> Option<&Arc<Task>> {
         self.tasks.get(&id)
     }
@@ -265,7 +240,6 @@ impl State {
     }
 
     /// The sum of the resources that the unfinished tasks on a node reserve.
-    #[must_use]
     pub fn reserved_on(&self, node: NodeId) -> ResourceRequests {
         let mut sum = ResourceRequests::default();
         let tasks = self.tasks_on(node).filter(|task| task.may_run());

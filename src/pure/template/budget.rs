@@ -24,9 +24,6 @@ impl RenderBudget {
     }
 
     /// Subtracts the cost of a step.
-    ///
-    /// # Errors
-    /// Fails if nothing is left.
     pub fn spend(&self, bytes: impl FnOnce() -> usize) -> Result<(), TemplateError> {
         if let Some(left) = self.0.as_ref().filter(|_| !self.is_spent()) {
             left.set(left.get().saturating_sub(bytes()).saturating_sub(STEP_COST));

@@ -36,17 +36,11 @@ type Functions<'a> = &'a dyn Fn(&str, &[Value]) -> Option<EvalResult<Value>>;
 
 impl Template {
     /// Evaluates the template.
-    ///
-    /// # Errors
-    /// Fails on an unknown function, an invalid argument, or a missing field in a strict template.
     pub fn render(&self, data: &Value, absent: MissingFieldBehavior) -> EvalResult<String> {
         self.render_with(data, absent, &|_, _| None)
     }
 
     /// Evaluates the template with additional functions.
-    ///
-    /// # Errors
-    /// As [`Self::render`].
     pub fn render_with(
         &self,
         data: &Value,
@@ -57,9 +51,6 @@ impl Template {
     }
 
     /// Evaluates the template with additional functions, and subtracts its work from a budget.
-    ///
-    /// # Errors
-    /// As [`Self::render`], and if the budget is spent.
     pub fn render_within(
         &self,
         data: &Value,

@@ -23,7 +23,6 @@ pub struct Template(Vec<TemplateNode>);
 enum TemplateNode {
     /// Literal text.
     Text(String),
-    /// A pipeline whose value is printed.
     Print(TemplatePipeline),
     /// `{{$x := …}}`: the variable's name and value.
     Set(String, TemplatePipeline),
@@ -112,10 +111,6 @@ enum TemplateToken {
 }
 
 impl Template {
-    /// Parses a template.
-    ///
-    /// # Errors
-    /// Fails if the template is malformed or uses unsupported syntax.
     pub fn parse(text: &str) -> ParseResult<Self> {
         let pieces = pieces(text)?;
         let mut parser = Parser { pieces: pieces.into_iter(), depth: 0 };

@@ -83,7 +83,6 @@ impl<A> Default for MappingEntry<A> {
 }
 
 impl<A> YamlNode<A> {
-    /// A node with a position and a value.
     pub const fn at(position: SourcePosition, value: YamlValue<A>) -> Self {
         Self { position, value, merge_mode: YamlMergeMode::Merge, annotation: None }
     }

@@ -5,9 +5,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 /// Checks that the private key in a PEM bundle matches the bundle's first certificate.
-///
-/// # Errors
-/// A message that says what is wrong, and how to fix it.
 pub fn check_site_key(pem: &[u8]) -> Result<(), &'static str> {
     let key = PrivateKeyDer::from_pem_slice(pem).map_err(
         |_| "its key cannot be read: `openssl pkey -in KEY` prints it without a passphrase",

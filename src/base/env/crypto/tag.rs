@@ -20,7 +20,6 @@ impl fmt::Debug for AesGcmMacKey {
 
 impl AesGcmMacKey {
     /// A key made of 32 random bytes.
-    #[must_use]
     pub fn new(bytes: &[u8; 32]) -> Self {
         #[expect(clippy::expect_used, reason = "the length is the algorithm's, by type")]
         let unbound = UnboundKey::new(&aead::AES_256_GCM, bytes).expect("32 bytes are a key");
@@ -29,7 +28,6 @@ impl AesGcmMacKey {
 
     /// The digest of some bytes: the authentication tag of their encryption. The ciphertext is never revealed, so the
     /// nonce may stay the same. The bytes are overwritten.
-    #[must_use]
     pub fn digest(&self, bytes: &mut [u8]) -> [u8; 16] {
         let nonce = Nonce::assume_unique_for_key([0; aead::NONCE_LEN]);
         #[expect(clippy::expect_used, reason = "fails only beyond 64 GiB")]

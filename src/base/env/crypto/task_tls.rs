@@ -8,9 +8,6 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
 /// Builds a configuration for TLS 1.2 and 1.3 that does not authenticate the server: a task is identified by its address
 /// in a network of the cluster.
-///
-/// # Errors
-/// Fails if the cryptography provider supports neither version.
 pub fn task_tls_config() -> Result<ClientConfig, Error> {
     let provider = Arc::new(super::tls_provider());
     let schemes = provider.signature_verification_algorithms.supported_schemes();

@@ -29,7 +29,6 @@ impl Counter {
     }
 
     /// The current count.
-    #[must_use]
     pub fn value(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -46,7 +45,6 @@ impl Gauge {
     }
 
     /// The current value.
-    #[must_use]
     pub fn value(&self) -> i64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -81,7 +79,6 @@ impl Histogram {
         self.buckets.iter().map(&mut upto).collect()
     }
 
-    /// The sum of all durations.
     pub(super) fn sum(&self) -> Duration {
         Duration::from_nanos(self.sum_nanos.load(Ordering::Relaxed))
     }
@@ -113,7 +110,6 @@ impl<L: MetricLabel, M: Default> Default for MetricFamily<L, M> {
 }
 
 impl<L: MetricLabel, M> MetricFamily<L, M> {
-    #[must_use]
     pub fn with_label(&self, label: L) -> &M {
         &self.cells[label.index()]
     }

@@ -15,7 +15,6 @@ impl MetricsPage {
     pub const MEDIA_TYPE: &'static str = "text/plain; version=0.0.4; charset=utf-8";
 
     /// The text of the finished page.
-    #[must_use]
     pub fn text(self) -> String {
         self.text
     }

@@ -19,7 +19,6 @@ async fn error(harness: &Harness, token: &str, managers: &[SocketAddr]) -> Strin
     soon(enroll(&harness.env, &enrollment(token, managers))).await.unwrap_err().to_string()
 }
 
-/// The address of a port that is closed.
 async fn closed_port() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap()
 }

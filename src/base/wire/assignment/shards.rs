@@ -37,7 +37,6 @@ pub struct EncodedShard {
 
 impl EncodedShard {
     /// Encodes a diff of shared items.
-    #[must_use]
     pub fn all_of(diff: NetworkWideAssignmentDiff) -> Vec<Self> {
         let mut shards: Vec<_> = divide(diff.put).iter().map(|items| Self::of(items)).collect();
         if !diff.remove.is_empty() || !diff.endpoints.is_empty() {
@@ -66,13 +65,11 @@ impl EncodedShard {
     }
 
     /// The encoded message.
-    #[must_use]
     pub const fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
     /// The digest, which is computed when it is first needed.
-    #[must_use]
     pub fn digest(&self) -> ShardDigest {
         *self.digest.get_or_init(|| {
             let sum = ring::digest::digest(&ring::digest::SHA256, &self.bytes);
@@ -88,7 +85,6 @@ pub struct KnownShards(BTreeMap<ShardDigest, Vec<AssignmentItem>>);
 impl KnownShards {
     /// Finds the shards of a node's assignments. Secrets and configs are left out, since the agent cannot tell the
     /// reverse proxy's from those of its tasks.
-    #[must_use]
     pub fn of(set: &AssignmentSet) -> Self {
         let shared = set.complete().put.into_iter().filter(|it| group(&it.key()).is_some());
         let shards = divide(shared.collect()).into_iter();
@@ -96,15 +92,11 @@ impl KnownShards {
     }
 
     /// The value of `Hello.shards`.
-    #[must_use]
     pub fn digests(&self) -> Bytes {
         self.0.keys().flatten().copied().collect()
     }
 
     /// Decodes a diff, and adds the items of the shards that the manager has left out.
-    ///
-    /// # Errors
-    /// If the message is invalid, or refers to an unknown shard.
     pub fn complete(
         mut self,
         message: types::AssignmentDiff,
@@ -120,7 +112,6 @@ impl KnownShards {
 }
 
 /// Reads the value of `Hello.shards`.
-#[must_use]
 pub fn decode_digests(digests: &[u8]) -> BTreeSet<ShardDigest> {
     digests.as_chunks().0.iter().take(MAX_DIGESTS).copied().collect()
 }

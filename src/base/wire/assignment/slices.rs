@@ -23,7 +23,6 @@ pub struct DiffSlicer(VecDeque<Bytes>);
 
 impl DiffSlicer {
     /// Slices a diff that consists of a node's own changes and of encoded shards.
-    #[must_use]
     pub fn new(own: &types::AssignmentDiff, shards: Vec<Bytes>) -> Self {
         let mut parts = VecDeque::from(shards);
         parts.push_front(own.encode_to_vec().into());
@@ -31,7 +30,6 @@ impl DiffSlicer {
     }
 
     /// Whether all slices were taken.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -55,9 +53,6 @@ pub struct DiffAssembler(Vec<u8>);
 
 impl DiffAssembler {
     /// Adds a slice, and returns the diff if that was its last one.
-    ///
-    /// # Errors
-    /// If the diff is invalid or too large.
     pub fn push(
         &mut self,
         slice: &AssignmentSlice,

@@ -36,9 +36,6 @@ pub(super) enum RequestDecision {
 
 impl DashboardSession {
     /// Creates a session with random secrets.
-    ///
-    /// # Errors
-    /// Fails if the operating system provides no random bytes.
     pub(super) fn new() -> anyhow::Result<Self> {
         Ok(Self {
             token: os::random_token()?,

@@ -75,9 +75,6 @@ pub(crate) struct DisruptionBudgetWaitDeadline {
 
 /// Waits until disruption budgets allow stopping the tasks that use a volume on a draining node. `users` identifies those
 /// tasks by replica name, such as `db.1`, or by service name.
-///
-/// # Errors
-/// Fails at the deadline, or if a budget never allows a disruption.
 pub(crate) async fn until_stop_is_allowed(
     ctx: &mut CommandContext,
     node: &str,

@@ -27,10 +27,7 @@ pub(super) async fn demote(ctx: &mut CommandContext, names: &[String]) -> anyhow
 }
 
 /// Sorts the managers that are to be demoted so that the current node comes last, since it cannot serve further requests
-/// as a worker.
-///
-/// # Errors
-/// Fails, before anything is changed, if no manager would remain.
+/// as a worker. Fails, before anything is changed, if no manager would remain.
 async fn demotion_order(client: &Client, names: &[String]) -> anyhow::Result<Vec<String>> {
     let info = client.system_info().await?;
     let nodes = client.list_nodes(&FilterArgs::default()).await?;
@@ -85,9 +82,6 @@ const RAFT_REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 const REMOVAL_RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// Removes a node from the swarm and prints the command that rejoins its host.
-///
-/// # Errors
-/// Fails if the node is the current node, or if the managers reject the change.
 pub(super) async fn replace(ctx: &mut CommandContext, name: &str) -> anyhow::Result<()> {
     let me = resolve(&ctx.client, "self").await?;
     let id = resolve(&ctx.client, name).await?;

@@ -41,7 +41,6 @@ impl CanaryAction {
     }
 }
 
-/// Returns the canary of a service, if it has one.
 pub(super) async fn find(
     ctx: &CommandContext,
     service: &ServiceSpec,

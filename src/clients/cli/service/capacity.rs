@@ -30,9 +30,6 @@ fn excess(capacity: ServiceCapacityResponse, name: &str, count: u64) -> Option<S
 impl CapacityConfirmationFlags {
     /// Prompts for confirmation if `count` exceeds the cluster's capacity. Without a terminal it returns a warning
     /// instead, so that scripts continue.
-    ///
-    /// # Errors
-    /// Fails if the user declines.
     pub(crate) async fn confirm(
         &self,
         ctx: &mut CommandContext,

@@ -222,9 +222,6 @@ struct ContainerFlags {
 pub(crate) struct ContainerCommandLine(pub(crate) Vec<String>);
 
 /// Splits a command line, such as the value of `--entrypoint`, into words.
-///
-/// # Errors
-/// Fails if a quote is not closed.
 pub(crate) fn command_line(text: &str) -> Result<ContainerCommandLine, String> {
     swarm_values::words::split(text).map(ContainerCommandLine)
 }
@@ -258,9 +255,6 @@ fn set_option_if_given<T: Clone>(field: &mut Option<T>, given: Option<&T>) {
 
 impl CreateAndUpdateFlags {
     /// Writes the flags that the user gave into a service spec.
-    ///
-    /// # Errors
-    /// Fails if flags conflict with each other or with the spec.
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) -> anyhow::Result<()> {
         self.scale.apply(spec)?;
         self.once.apply(spec)?;

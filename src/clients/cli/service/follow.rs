@@ -67,19 +67,13 @@ impl SubmitAndWaitFlags {
     }
 
     /// Returns the registry credentials header if `--with-registry-auth` was given.
-    ///
-    /// # Errors
-    /// Fails if the credentials cannot be read.
     pub(super) async fn registry_auth(&self, spec: &ServiceSpec) -> anyhow::Result<Option<String>> {
         if self.with_registry_auth { auth::header_of_service(spec).await } else { Ok(None) }
     }
 }
 
-/// Waits until the service has converged, unless the user has given `--detach`.
-///
-/// # Errors
-/// Fails if the update was paused, rolled back or superseded, tasks keep failing, no further task will be started, or the
-/// daemon is unreachable.
+/// Waits until the service has converged, unless the user has given `--detach`. Fails if the update was paused, rolled back or
+/// superseded, tasks keep failing, no further task will be started, or the daemon is unreachable.
 pub(crate) async fn wait_for_convergence(
     ctx: &mut CommandContext,
     mut version: AwaitedVersion,

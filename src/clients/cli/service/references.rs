@@ -10,9 +10,6 @@ use swarm_values::files::SecretOrConfigRef;
 use super::create::{check_unique_targets, parse_id};
 
 /// Resolves the secret names in a service's flags to secret references with IDs.
-///
-/// # Errors
-/// Fails if a secret does not exist, or two secrets have the same target.
 pub(super) async fn secrets(
     client: &Client,
     requests: &[SecretOrConfigRef],
@@ -31,9 +28,6 @@ pub(super) async fn secrets(
 }
 
 /// Resolves the config names in a service's flags to config references with IDs.
-///
-/// # Errors
-/// Fails if a config does not exist, or two configs have the same target.
 pub(super) async fn configs(
     client: &Client,
     requests: &[SecretOrConfigRef],

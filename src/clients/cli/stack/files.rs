@@ -80,9 +80,6 @@ impl StackFileFlags {
     }
 
     /// Loads the stack under the given name, or else under the name in the files.
-    ///
-    /// # Errors
-    /// Returns all errors found in the files.
     pub(super) async fn stack(
         &self,
         ctx: &mut CommandContext,

@@ -131,9 +131,6 @@ impl StackDiffArgs {
 }
 
 /// Returns the recorded deployments of a stack, oldest first.
-///
-/// # Errors
-/// Fails if the stack does not exist, or if the daemon keeps no history.
 pub(super) async fn history(client: &Client, stack: &str) -> anyhow::Result<Vec<DeploySummary>> {
     match client.stack_history(stack).await {
         Ok(deploys) if deploys.is_empty() => bail!("nothing found in stack: {stack}"),

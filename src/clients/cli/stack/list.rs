@@ -85,9 +85,6 @@ impl StackLogsArgs {
 }
 
 /// Returns the services of a stack.
-///
-/// # Errors
-/// Fails if the stack has no services.
 async fn services(ctx: &CommandContext, stack: &str) -> anyhow::Result<Vec<reply::ApiService>> {
     let services = list_with_canaries(&ctx.client, stack).await?;
     if services.is_empty() {

@@ -314,9 +314,6 @@ fn token(cluster: &reply::ApiCluster, role: JoinRole) -> &str {
 }
 
 /// Replaces the spec of the cluster, and rotates a token or key if requested.
-///
-/// # Errors
-/// Fails if the daemon rejects the update.
 pub(crate) async fn update(
     ctx: &CommandContext,
     cluster: &reply::ApiCluster,
@@ -327,9 +324,6 @@ pub(crate) async fn update(
 }
 
 /// Prints the command that joins a new node to the swarm.
-///
-/// # Errors
-/// Fails if a request fails or the node is not a manager.
 pub(crate) async fn print_join_command(
     ctx: &mut CommandContext,
     node: &str,

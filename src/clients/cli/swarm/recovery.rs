@@ -231,18 +231,12 @@ impl PassphraseSource {
 
 impl VerifyBackupArgs {
     /// Reads the cluster backup file, and its passphrase if the user has given one.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be read.
     pub fn input(&self) -> anyhow::Result<(Vec<u8>, Option<Vec<u8>>)> {
         Ok((read_backup(&self.file)?, self.secret.read()?))
     }
 
     /// Returns the result of `swarm backup verify` in the output format that the user has requested, without a final
     /// newline.
-    ///
-    /// # Errors
-    /// Fails if the template cannot be evaluated.
     pub fn output(&self, result: &(impl serde::Serialize + ToString)) -> anyhow::Result<String> {
         let text = self.report.text(result, || result.to_string())?;
         Ok(text.strip_suffix('\n').unwrap_or(&text).to_owned())

@@ -31,10 +31,6 @@ const SYSTEMD_UNIT_PATHS: [&str; 4] = [
 ];
 
 /// Starts a daemon unless one already responds on the socket.
-///
-/// # Errors
-/// Fails if the user may not access the socket, the daemon cannot be started, or it does not respond in time. The error
-/// quotes the end of the daemon's log.
 pub(crate) async fn ensure_daemon_running(ctx: &mut CommandContext) -> anyhow::Result<()> {
     // A remote daemon must be started on its own machine. If it is not running, the command's request reports that.
     if !matches!(ctx.client.address(), Address::Socket(_)) || ctx.client.ping().await? {

@@ -66,9 +66,6 @@ pub(crate) struct ListQuery {
 impl ListArgs {
     /// Validates the `--filter` keys and the `--format` template against the list command's definition, and returns the
     /// resulting query.
-    ///
-    /// # Errors
-    /// Returns a usage error for an unknown filter key, which names the valid keys, and for an invalid value or template.
     pub(crate) fn query(&self, definition: ListDefinition) -> anyhow::Result<ListQuery> {
         let has_column = |field| definition.table.headings.iter().any(|(name, _)| *name == field);
         let mut fields = definition.filters.iter().filter_map(|(_, rule)| rule.field());
@@ -99,9 +96,6 @@ impl ListArgs {
 }
 
 /// Checks that every `--filter` has a known key, and an allowed value if the key accepts only a fixed set of values.
-///
-/// # Errors
-/// Returns a usage error that names the valid keys or values.
 pub(crate) fn check_filters(
     filters: &FilterArgs,
     known: &[(&str, FilterMatch)],
@@ -192,9 +186,6 @@ impl ListQuery {
     }
 
     /// Returns the rows that pass the filters as text in the requested format.
-    ///
-    /// # Errors
-    /// Fails if the template refers to an unknown field.
     pub(crate) fn text(&self, rows: impl IntoIterator<Item = OutputRow>) -> anyhow::Result<String> {
         let format = if self.quiet { Some(self.definition.identifier) } else { self.format() };
         let rows = rows.into_iter().filter(|row| self.matches(row));
@@ -202,9 +193,6 @@ impl ListQuery {
     }
 
     /// Prints the rows that pass the filters in the requested format.
-    ///
-    /// # Errors
-    /// Fails if the template refers to an unknown field, or if the output is closed.
     pub(crate) fn print(
         &self,
         out: &mut OutputStreams,

@@ -30,9 +30,6 @@ impl ReportArgs {
 
     /// Returns a command's report in the format given with `--format`, with a final newline. Without that flag, returns
     /// the human-readable text that the closure `plain` produces.
-    ///
-    /// # Errors
-    /// Fails if the template cannot be evaluated.
     pub(crate) fn text(
         &self,
         report: &impl Serialize,
@@ -48,9 +45,6 @@ impl ReportArgs {
 
     /// Prints a command's report in the format given with `--format`. Without that flag, prints the human-readable text
     /// that the closure `plain` produces.
-    ///
-    /// # Errors
-    /// Fails if the template cannot be evaluated, or if the output is closed.
     pub(crate) fn print(
         &self,
         out: &mut OutputStreams,

@@ -55,9 +55,6 @@ impl TableLayout {
     }
 
     /// Returns rows as text in the format that the user has requested.
-    ///
-    /// # Errors
-    /// Fails if the template is invalid.
     pub(crate) fn text(
         &self,
         format: Option<&str>,

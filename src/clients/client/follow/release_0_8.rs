@@ -64,9 +64,6 @@ impl ObservedServiceState {
     }
 
     /// Whether the service counts as converged after all its tasks have been running for this long.
-    ///
-    /// # Errors
-    /// Fails if the tasks will not take the requests of the service's route.
     fn is_stable_after(&self, running_for: Duration) -> Result<bool, Failure> {
         if running_for < self.monitor_period() {
             return Ok(false);

@@ -52,9 +52,6 @@ struct DockerManifestEntry {
 
 impl ImageArchive {
     /// Opens the archive in a file, or on standard input for `-`.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or contains no image.
     pub async fn open(path: PathBuf) -> anyhow::Result<Self> {
         if path.as_os_str() == "-" {
             return Self::from_stream(io::stdin()).await;
@@ -70,9 +67,6 @@ impl ImageArchive {
     }
 
     /// Copies an archive to a temporary file, on another thread, and opens it.
-    ///
-    /// # Errors
-    /// Fails if the stream cannot be read or contains no image.
     pub(crate) async fn from_stream(
         mut stream: impl Read + Send + 'static,
     ) -> anyhow::Result<Self> {
@@ -95,9 +89,6 @@ impl ImageArchive {
     }
 
     /// Returns an image of the archive, once for each of its platforms. The name matters only if there are several images.
-    ///
-    /// # Errors
-    /// Fails if there are several images, and none has the name.
     pub fn image(&self, name: Option<&str>) -> anyhow::Result<Vec<SourceImage>> {
         let ArchiveContents { documents, names, blobs } = &*self.contents;
         let name = name.map(familiar_name);

@@ -30,9 +30,6 @@ pub(crate) struct DirectoryImage {
 impl DirectoryImage {
     /// Compresses the tar archive that `write_tar` writes, on another thread, and asks the cluster whether it has that layer.
     /// Nothing is uploaded.
-    ///
-    /// # Errors
-    /// Fails if `write_tar` fails, the temporary file cannot be written, or the daemon refuses the lookup.
     pub(crate) async fn new(
         client: &Client,
         repository: ImageRepository,
@@ -85,9 +82,6 @@ impl DirectoryImage {
     }
 
     /// Uploads the blobs that the cluster lacks, stores the image, and returns its reference.
-    ///
-    /// # Errors
-    /// Fails if the cluster refuses the image, or the daemon stays unreachable.
     pub(crate) async fn push(
         self,
         session: &mut ClientWithOutputObserver<'_>,

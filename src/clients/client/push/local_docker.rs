@@ -91,9 +91,6 @@ struct InspectedDescriptor {
 
 impl LocalDocker {
     /// Finds the engine for builds and pushes.
-    ///
-    /// # Errors
-    /// Fails if `docker` is not installed, or reaches no engine other than a swarm.
     pub async fn find() -> anyhow::Result<Self> {
         let chosen = env::caller(CONTEXT_VARIABLE).filter(|name| !name.is_empty());
         let found = Self::probe(chosen.clone()).await.with_context(|| {
@@ -146,9 +143,6 @@ impl LocalDocker {
     }
 
     /// Runs a short `docker` command, and returns its output.
-    ///
-    /// # Errors
-    /// Fails with the command's error message, or after a timeout.
     pub(crate) async fn output(&self, arguments: &[&str]) -> anyhow::Result<Vec<u8>> {
         let words = arguments.iter().copied().take_while(|word| !word.starts_with('-'));
         let name = words.collect::<Vec<_>>().join(" ");
@@ -167,9 +161,6 @@ impl LocalDocker {
     }
 
     /// Returns an image of the engine, for its default platform.
-    ///
-    /// # Errors
-    /// Fails if the engine has no such image.
     pub async fn image(&self, name: &str) -> anyhow::Result<SourceImage> {
         self.inspect(&["image", "inspect", "--", name]).await
     }
@@ -215,9 +206,6 @@ impl LocalDocker {
     }
 
     /// Makes the engine push an image to this process, except for the known layers, and returns the blobs that have arrived.
-    ///
-    /// # Errors
-    /// Fails if the engine cannot reach this process, as a remote or rootless one cannot.
     pub(super) async fn push(
         &self,
         id: ContentDigest,

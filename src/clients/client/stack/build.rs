@@ -59,9 +59,6 @@ pub trait ImageBuilder: Send {
 }
 
 /// Builds and pushes the images that the policy selects, and sets them in the stack's specs.
-///
-/// # Errors
-/// Fails if a build or a push fails, the cluster cannot store images, or `--no-build` leaves a service without an image.
 pub(super) async fn build_images(
     session: &mut ClientWithOutputObserver<'_>,
     stack: &mut Stack,
@@ -162,9 +159,6 @@ pub(super) async fn selected_builds(
 }
 
 /// Prepares a stack for a plan: builds nothing, keeps the running images, and says which ones a deployment would build.
-///
-/// # Errors
-/// Fails if a build could not run, or `--no-build` leaves a service without an image.
 pub(super) async fn plan_images(
     session: &mut ClientWithOutputObserver<'_>,
     stack: &mut Stack,
@@ -184,9 +178,6 @@ pub(super) async fn plan_images(
 }
 
 /// Keeps the built images that run, with the records of their builds. Returns the names of their containers.
-///
-/// # Errors
-/// Fails if a container has neither a built image nor an `image`.
 pub(super) async fn keep_images(
     session: &mut ClientWithOutputObserver<'_>,
     stack: &mut Stack,

@@ -22,9 +22,6 @@ pub(super) struct MissingExternalObjects {
 
 /// Rejects a stack that refers to objects declared as `external` in its files, if those objects do not exist in the
 /// cluster.
-///
-/// # Errors
-/// The error names the commands that create the missing objects.
 pub(super) fn check_external_objects(
     stack: &Stack,
     present: &DeployedStackState,
@@ -64,9 +61,6 @@ fn external<T>(objects: &BTreeMap<String, Option<T>>) -> Box<dyn Iterator<Item =
 }
 
 /// Rejects a stack that introduces errors in its reverse proxy labels.
-///
-/// # Errors
-/// The error names each service and label.
 pub(super) fn check_routes(stack: &Stack, present: &DeployedStackState) -> anyhow::Result<()> {
     let wrong = stack.services.iter().filter_map(|(key, service)| {
         let before = present.services.iter().find(|it| it.spec.name == service.spec.name);
@@ -79,9 +73,6 @@ pub(super) fn check_routes(stack: &Stack, present: &DeployedStackState) -> anyho
 
 /// Checks the service specs that a stack deployment would apply against the swarm's security policy for privileged
 /// options. The error lists all permissions that the stack needs, and the command that grants them.
-///
-/// # Errors
-/// Fails if the policy forbids a setting.
 pub(crate) fn check_policy(plan: &StackPlan, policy: &SpecPolicy) -> anyhow::Result<()> {
     let asking = plan.changing_steps().filter_map(|step| match &step.wanted {
         DesiredStackObject::Service(spec) if step.action != PlanAction::Update => {

@@ -17,9 +17,6 @@ const OVERRIDE_FILES: [&str; 4] = [
 
 /// Returns the files in the variable `COMPOSE_FILE`, or else those of the working directory or its nearest parent that has any.
 /// Variables come from the shell, then from `env_files` or the working directory's `.env`.
-///
-/// # Errors
-/// Fails if an env file is invalid.
 pub(super) fn find(
     env_files: &[PathBuf],
     outside: &ClientEnvironment<'_>,

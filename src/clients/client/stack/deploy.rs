@@ -95,9 +95,6 @@ impl PlannedDeploy {
     }
 
     /// Applies the plan, and waits until the services converge.
-    ///
-    /// # Errors
-    /// Fails if a step fails, a service does not converge, or another change supersedes the deployment.
     pub async fn apply(
         &mut self,
         session: &mut ClientWithOutputObserver<'_>,

@@ -45,9 +45,6 @@ impl DriftBaseline {
 
 /// Compares the deployment `from`, or else the last one, with the deployment `to`, or else with the stack as it is now.
 /// `deploys` is the stack's history.
-///
-/// # Errors
-/// Fails if a deployment is not recorded.
 pub async fn compare(
     client: &Client,
     stack: &str,
@@ -81,9 +78,6 @@ pub async fn compare(
 
 /// Whether a stack has drifted from its last deployment in more than its replica counts, or has no such deployment. A
 /// deployment that finds nothing to change must then be recorded, since its files show that the state is wanted.
-///
-/// # Errors
-/// Fails if the daemon is unreachable.
 pub(super) async fn lacks_deployment(client: &Client, stack: &str) -> anyhow::Result<bool> {
     let compared = async {
         let deploys = client.stack_history(stack).await?;

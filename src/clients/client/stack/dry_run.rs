@@ -11,9 +11,6 @@ use crate::{Client, without_grpc_status};
 
 /// Sends the requests of a stack's deployment plan to the daemon as a dry run, to check whether the daemon would reject
 /// any. The warnings that the requests would get, and those of the stack's other services, become notes of the plan's steps.
-///
-/// # Errors
-/// The error lists the steps that the daemon would reject.
 pub(super) async fn check(
     client: &Client,
     stack: &str,
@@ -35,7 +32,6 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Returns the request for the dry run of a plan.
 pub(super) fn request(stack: &str, plan: &StackPlan) -> DeployCheckRequest {
     let steps = plan.changing_steps().flat_map(requests).collect();
     DeployCheckRequest { steps, stack: Some(stack.to_owned()), as_deployer: [].into() }

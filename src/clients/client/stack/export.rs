@@ -12,9 +12,6 @@ use crate::filters::FilterArgs;
 use crate::{Client, reply};
 
 /// Reads the services of a stack, without their canaries, and the objects that they use.
-///
-/// # Errors
-/// Fails if the stack has no services, or if the caller's role hides their settings.
 pub async fn read_running_stack(client: &Client, name: &str) -> anyhow::Result<RunningStack> {
     let mut services = client.list_services(&stack_filter(name)).await?;
     services.retain(|it| !it.spec.is_one_off());

@@ -50,9 +50,6 @@ type FileCache = RefCell<BTreeMap<PathBuf, Vec<u8>>>;
 
 impl StackFiles {
     /// Selects the files that Docker Compose would use in the working directory. Returns whether there are any.
-    ///
-    /// # Errors
-    /// Fails if an env file, which may name the files, is invalid.
     pub fn select_default_files(&mut self) -> anyhow::Result<bool> {
         self.request.files = with_outside(&self.variables, &FileCache::default(), |outside| {
             default_files::find(&self.request.env_files, outside)
@@ -78,9 +75,6 @@ impl StackFiles {
 
     /// Loads the stack under the given name, or else under the name in the files, with the variables that the cluster stores
     /// for it.
-    ///
-    /// # Errors
-    /// Returns all errors found in the files.
     pub async fn stack(
         mut self,
         session: &mut ClientWithOutputObserver<'_>,
@@ -206,9 +200,6 @@ impl StackFiles {
     }
 
     /// Returns all files merged into one document.
-    ///
-    /// # Errors
-    /// Returns all errors found in the files.
     pub fn merged(&self, out: &mut dyn Observer) -> anyhow::Result<MergedStackFiles> {
         with_outside(&self.variables, &FileCache::default(), |outside| {
             let log = Diagnostics::default();
@@ -266,9 +257,6 @@ pub(super) fn check_name(name: &str) -> anyhow::Result<()> {
 }
 
 /// Reads the variables of a file with the syntax of `.env`.
-///
-/// # Errors
-/// Fails if the file is missing or invalid.
 pub fn read_env_file(path: &Path) -> anyhow::Result<StoredVariables> {
     with_outside(&BTreeMap::new(), &FileCache::default(), |outside| {
         let log = Diagnostics::default();
@@ -301,9 +289,6 @@ fn with_outside<T>(
 }
 
 /// Converts a single service definition in Compose format to a spec.
-///
-/// # Errors
-/// Returns all errors found in the definition.
 pub fn service_spec_from_compose(
     stack: &str,
     name: &str,

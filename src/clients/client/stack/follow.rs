@@ -41,7 +41,6 @@ pub(super) enum WaitCondition {
 }
 
 impl WaitCondition {
-    /// Whether the given service is one of those that this wait condition waits for.
     fn applies_to(&self, snapshot: &ObservedServiceState) -> bool {
         let name = &snapshot.service.spec.name;
         match self {
@@ -120,12 +119,9 @@ enum WaitEnd {
     Met,
 }
 
-/// Waits for services of a stack.
-///
-/// # Errors
-/// Fails if a service does not converge, after the wait for the other services has finished. A crash loop, a service that
-/// needs an operator and the timeout end the wait at once, since the other services may be waiting for the failing one.
-/// So do server errors, which clients get meanwhile, and a change that supersedes one of the `versions`.
+/// Waits for services of a stack. Fails if a service does not converge, after the wait for the other services has finished. A
+/// crash loop, a service that needs an operator and the timeout end the wait at once, since the other services may be waiting
+/// for the failing one. So do server errors, which clients get meanwhile, and a change that supersedes one of the `versions`.
 pub(super) async fn wait_for_stack(
     session: &mut ClientWithOutputObserver<'_>,
     name: &str,

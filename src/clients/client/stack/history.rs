@@ -31,9 +31,6 @@ pub(super) enum HistoryHead {
 
 impl HistoryHead {
     /// Reads the newest entry in the history of a stack.
-    ///
-    /// # Errors
-    /// Fails if the daemon is unreachable.
     pub(super) async fn read(client: &Client, stack: &str) -> anyhow::Result<Self> {
         match client.stack_history(stack).await {
             Ok(mut deploys) => {
@@ -61,9 +58,6 @@ pub(super) struct DeployRecorder {
 
 impl DeployRecorder {
     /// Adds a running deployment to the history of a stack, if the managers keep one.
-    ///
-    /// # Errors
-    /// Fails if another deployment is changing the stack, or has changed it since `head` was read.
     pub(super) async fn begin(
         session: &mut ClientWithOutputObserver<'_>,
         stack: &str,
@@ -178,10 +172,8 @@ impl DeployRecorder {
     }
 }
 
-/// Waits until the managers have found that the client of another deployment is lost.
-///
-/// # Errors
-/// Fails if that client is alive, since its changes make the caller's plan out of date.
+/// Waits until the managers have found that the client of another deployment is lost. Fails if that client is alive, since its
+/// changes make the caller's plan out of date.
 async fn wait_until_abandoned(
     session: &mut ClientWithOutputObserver<'_>,
     stack: &str,

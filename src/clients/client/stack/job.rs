@@ -65,9 +65,6 @@ enum PlannedStackChange {
 }
 
 /// Runs a stack job on an API socket in a runtime of its own, and writes its events to `out` as lines of JSON.
-///
-/// # Errors
-/// Fails if the async runtime cannot start, or the job's result cannot be written.
 pub fn run_blocking(job: StackJob, socket: &Path, out: &mut (dyn Write + Send)) -> io::Result<()> {
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     executor

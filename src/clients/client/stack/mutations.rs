@@ -21,9 +21,6 @@ use super::{mount_notes, preserve};
 use crate::{ApiError, Client};
 
 /// Computes the steps that bring the existing objects of a stack to the state that its files and the webhooks describe.
-///
-/// # Errors
-/// Fails if an external object does not exist, a route is invalid, or a mutating webhook refuses a service.
 pub(super) async fn plan_with_mutations(
     client: &Client,
     stack: &Stack,

@@ -130,9 +130,6 @@ pub(crate) fn plan(
 }
 
 /// Computes the steps that bring the existing objects of a stack to the state that its files describe.
-///
-/// # Errors
-/// Fails if an external object does not exist, or a route is invalid.
 pub(super) fn plan_objects(
     stack: &Stack,
     present: &DeployedStackState,

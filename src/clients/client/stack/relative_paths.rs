@@ -76,9 +76,6 @@ pub(super) struct ResolvedPaths {
 
 /// Replaces the bind mounts of a stack's relative paths, unless they are to be mounted from the nodes. Nothing in the
 /// cluster is changed.
-///
-/// # Errors
-/// Fails if a path cannot be uploaded, or if a running service would lose its data without the user's consent.
 pub(super) async fn resolve(
     client: &Client,
     stack: &mut Stack,
@@ -105,9 +102,6 @@ pub(super) async fn resolve(
 }
 
 /// Checks that a stack's relative paths can be deployed, without packing their files.
-///
-/// # Errors
-/// Fails as a deployment of the stack would.
 pub(super) async fn check(
     client: &Client,
     stack: &Stack,
@@ -130,9 +124,6 @@ async fn read_and_plan(
 }
 
 /// Replaces a stack's relative paths with what they stand for in the running services, and returns the paths.
-///
-/// # Errors
-/// Fails if no running service has one of the paths.
 pub(super) async fn keep(client: &Client, stack: &mut Stack) -> anyhow::Result<Vec<String>> {
     if stack.services.values().all(|it| it.relative_mounts.is_empty()) {
         return Ok(Vec::new());
@@ -165,9 +156,6 @@ fn refusal(stack: &str, reasons: &[String]) -> anyhow::Error {
 }
 
 /// Decides what becomes of a stack's relative paths, and reads or lists their files.
-///
-/// # Errors
-/// Returns one message for each path that cannot be deployed.
 fn plan(
     stack: &Stack,
     running: &RunningStack,

@@ -33,9 +33,6 @@ pub enum ServiceRemovalOrder {
 
 /// Removes all objects of a stack, and returns the errors for those that could not be removed. Returns `None` if the
 /// stack does not exist.
-///
-/// # Errors
-/// Fails if the daemon is unreachable.
 pub async fn remove_stack(
     session: &mut ClientWithOutputObserver<'_>,
     stack: &str,
@@ -64,9 +61,6 @@ pub async fn remove_stack(
 }
 
 /// Returns the steps that the removal of a stack takes.
-///
-/// # Errors
-/// Fails if the daemon is unreachable.
 pub(super) async fn plan_removal(client: &Client, stack: &str) -> anyhow::Result<StackPlan> {
     let services = names(&list_with_canaries(client, stack).await?).into_iter();
     let others =
@@ -127,9 +121,6 @@ async fn remove_services(
 
 /// Stops the containers of a stack, dependent services first, and returns whether the stack has services. The services
 /// themselves are kept.
-///
-/// # Errors
-/// Fails if the daemon rejects a request.
 pub(crate) async fn stop_stack(client: &Client, stack: &str) -> anyhow::Result<bool> {
     let mut left = client.list_services(&stack_filter(stack)).await?;
     let is_there = !left.is_empty();

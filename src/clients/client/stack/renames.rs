@@ -15,9 +15,6 @@ use crate::reply::ApiService;
 
 /// Refuses a plan in which a service begins to write to the data of one that stays although it is no longer in the files. If
 /// that one is removed, its step comes first.
-///
-/// # Errors
-/// The error names both services, their data, and the ways out.
 pub(super) fn check(
     stack: &str,
     plan: &mut StackPlan,

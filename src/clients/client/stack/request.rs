@@ -67,7 +67,6 @@ pub enum ImageResolution {
 
 impl DeployRequest {
     /// Creates a request with the defaults of `swarm stack deploy`.
-    #[must_use]
     pub fn new(client: &Client, stack: Stack) -> Self {
         Self {
             stack,
@@ -80,9 +79,6 @@ impl DeployRequest {
     }
 
     /// Builds the stack's images, plans the deployment and applies the plan, which it returns.
-    ///
-    /// # Errors
-    /// Fails as [`Self::plan`] and [`PlannedDeploy::apply`] do.
     pub async fn deploy(
         self,
         session: &mut ClientWithOutputObserver<'_>,
@@ -96,9 +92,6 @@ impl DeployRequest {
 
     /// Builds the stack's images and plans the deployment. The plan is checked against the swarm's security policy and in a
     /// dry run.
-    ///
-    /// # Errors
-    /// Fails if a build fails, an external object does not exist, or the daemon would reject a step.
     pub async fn plan(
         mut self,
         session: &mut ClientWithOutputObserver<'_>,

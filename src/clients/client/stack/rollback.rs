@@ -29,9 +29,6 @@ use crate::filters::FilterArgs;
 use crate::observer::ClientWithOutputObserver;
 
 /// Plans the rollback of a stack to the recorded deployment `to`, or else to the state before its last deployment.
-///
-/// # Errors
-/// Fails if the stack has no such state, if something that it needs is gone, or if the daemon would reject a step.
 pub async fn plan_rollback(
     session: &mut ClientWithOutputObserver<'_>,
     name: &str,

@@ -34,9 +34,6 @@ impl AutoscalePolicyChange {
     }
 
     /// Returns the change of the autoscaling policy that accompanies a service's rollback to its previous spec.
-    ///
-    /// # Errors
-    /// Fails if the label with the policy cannot be parsed.
     pub(super) fn for_rollback(service: &reply::ApiService) -> anyhow::Result<Option<Self>> {
         let (now, Some(previous)) = (&service.spec, &service.previous_spec) else {
             return Ok(None);

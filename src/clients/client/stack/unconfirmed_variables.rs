@@ -22,9 +22,6 @@ const MAX_NAMED_VARIABLES: usize = 20;
 
 /// Notes in a stack which services differ from `confirmed`, its conversion without the deployers' changes. That conversion may
 /// be incomplete, which only adds differences.
-///
-/// # Errors
-/// Fails if something differs that always needs an admin.
 pub(super) fn compare(
     stack: &mut Stack,
     confirmed: &Stack,

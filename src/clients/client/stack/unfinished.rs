@@ -90,9 +90,6 @@ pub(super) async fn let_job_finish(
 
 /// Gives a stack the specs of the deployment `to` again, after the successor of a superseded deployment has failed.
 /// `changed` names the services that the superseded one has changed. The leader records whether the services converge.
-///
-/// # Errors
-/// Fails if a user has deployed the stack since, or the rollback is refused.
 pub async fn restore(
     session: &mut ClientWithOutputObserver<'_>,
     stack: &str,

@@ -61,9 +61,6 @@ impl DeployedVersions {
     }
 
     /// Compares the versions with the stack's services. Returns the names of those that their update policies have reverted.
-    ///
-    /// # Errors
-    /// Fails if a version was superseded.
     pub(super) async fn check(
         &mut self,
         client: &Client,

@@ -13,7 +13,6 @@ pub enum CommandAccess {
 
 impl CommandAccess {
     /// Classifies a command by the text after `swarm`.
-    #[must_use]
     pub fn of(arguments: &str) -> Self {
         let words: Vec<&str> = arguments.split_whitespace().collect();
         Self::Role(match words[..] {

@@ -169,7 +169,6 @@ impl DockerSwarm {
         Ok(())
     }
 
-    /// Returns all containers, each with its host.
     pub(super) fn containers(&self) -> impl Iterator<Item = (&HostState, &Container)> {
         self.hosts.iter().flat_map(|host| host.containers.iter().map(move |it| (host, it)))
     }

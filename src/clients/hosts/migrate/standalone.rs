@@ -154,7 +154,6 @@ pub(super) async fn connect_on(
     Ok(ContainerProblems::parse(record, node, &format!("{connected}\n{started}")))
 }
 
-/// Connects the standalone containers of all hosts.
 pub(super) async fn connect(
     hosts: &ClusterHosts,
     step: AttachmentStep,

@@ -14,9 +14,6 @@ const MAX_TOTAL_SIZE: usize = 8 << 20;
 
 /// Adds the variables of a `.env` file to those of earlier files. When a value refers to another variable, the result of the
 /// `lookup` function takes precedence over the files' own variables.
-///
-/// # Errors
-/// Returns the line number and an error message if a line is invalid.
 pub(super) fn parse(
     text: &str,
     lookup: VariableLookup<'_>,

@@ -19,7 +19,6 @@ const MAX_LENGTH: usize = 1 << 20;
 /// How many times the length of a string may be read again after nested expressions that turn out to be literal text.
 const MAX_REREADS: usize = MAX_DEPTH;
 
-/// Returns the value of a variable, if the variable is set.
 pub(crate) type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// An error in variable interpolation.
@@ -47,9 +46,6 @@ pub(super) enum UnsetVariablePolicy {
 
 /// Interpolates the variables in a string. `unset` is called for each variable that has neither a value nor a default,
 /// and so expands to the empty string.
-///
-/// # Errors
-/// Fails if the syntax is invalid or a required variable is not set.
 pub(super) fn expand(
     text: &str,
     rule: UnsetVariablePolicy,

@@ -39,7 +39,6 @@ pub(super) fn resolve_ranges(root: &mut YamlNode) {
     }
 }
 
-/// The ports of all services.
 fn all_ports(services: &mut Map) -> impl Iterator<Item = &mut YamlNode> {
     let lists = services.values_mut().filter_map(|service| service.node.get_mut("ports"));
     lists.flat_map(|ports| match &mut ports.value {

@@ -181,9 +181,6 @@ impl ProjectVariables {
 }
 
 /// Adds the variables of a `.env` file to those of earlier files. A reference to a variable is first given to `lookup`.
-///
-/// # Errors
-/// Returns the number of the invalid line, and a message.
 pub fn parse_env_file(
     bytes: &[u8],
     lookup: &dyn Fn(&str) -> Option<String>,

@@ -178,10 +178,8 @@ impl EnvVariablesByName {
         parts
     }
 
-    /// Expands `$(NAME)` in a `subPathExpr`, and returns a template for the task's node.
-    ///
-    /// # Errors
-    /// Returns a message for the user if a variable is undefined or holds a secret, which must not be copied into a spec.
+    /// Expands `$(NAME)` in a `subPathExpr`, and returns a template for the task's node. Returns a message for the user if a
+    /// variable is undefined or holds a secret, which must not be copied into a spec.
     pub(super) fn to_template(&self, text: &str) -> Result<String, String> {
         let is_secret = |part: &EnvValueSegment| matches!(part, EnvValueSegment::Secret { .. });
         for token in tokenize(text) {

@@ -9,7 +9,6 @@ use crate::fields::YamlMappingReader;
 use crate::unconverted::kubernetes as unconverted;
 use crate::{ClientEnvironment, decode, yaml};
 
-/// The file names of a kustomization.
 pub const FILE_NAMES: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
 /// The maximum nesting depth of kustomizations.
 const MAX_DEPTH: usize = 16;

@@ -108,7 +108,6 @@ impl PodContext<'_> {
     }
 }
 
-/// Reads a pod's template, or a Pod.
 pub(super) fn read(
     template: &YamlMappingReader<'_>,
     head: Option<(&Labels, &Labels)>,

@@ -148,7 +148,6 @@ fn add_egress_rules(
     }
 }
 
-/// Returns the peers and ports that one direction of a policy allows.
 fn allowed_peers(
     spec: &YamlMappingReader<'_>,
     direction: Direction,

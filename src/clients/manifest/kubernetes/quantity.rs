@@ -24,17 +24,11 @@ const UNITS: [(&str, i128); 16] = [
 ];
 
 /// Reads CPUs as billionths of a CPU.
-///
-/// # Errors
-/// Returns a message for the user if the quantity is invalid or too large.
 pub(super) fn cpus(text: &str) -> Result<i64, String> {
     i64::try_from(billionths(text)?).map_err(|_| format!("{text:?} is too large"))
 }
 
 /// Reads an amount of memory as bytes, rounded up.
-///
-/// # Errors
-/// Returns a message for the user if the quantity is invalid or too large.
 pub(super) fn bytes(text: &str) -> Result<i64, String> {
     let bytes = billionths(text)?.saturating_add(ONE - 1) / ONE;
     i64::try_from(bytes).map_err(|_| format!("{text:?} is too large"))

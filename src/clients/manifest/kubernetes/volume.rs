@@ -47,7 +47,6 @@ pub(super) enum PodVolumeSource {
 /// A file in a ConfigMap or Secret volume.
 #[derive(Clone, Debug)]
 pub(super) struct PodFile {
-    /// The file's path in the volume.
     path: String,
     /// The name of the secret or config that holds the file's content.
     source: String,

@@ -22,7 +22,6 @@ use crate::tree::YamlNode;
 use crate::unconverted::kubernetes as unconverted;
 use crate::{IMAGE, NAMESPACE, StackService};
 
-/// The kinds of workloads.
 pub(super) const KINDS: [&str; 8] = [
     "CronJob",
     "DaemonSet",

@@ -34,7 +34,6 @@ struct DocumentIndex {
 }
 
 impl ComposeEditor {
-    /// # Errors
     /// Fails if the files are Kubernetes manifests.
     pub fn open(files: Vec<DeployFile>) -> anyhow::Result<Self> {
         let top_level = ComposeTemplate::read(&files, &|_| true).top_level;
@@ -58,9 +57,6 @@ impl ComposeEditor {
     }
 
     /// Sets a key of the mapping or `KEY=value` list at `path`, which begins with a section and the name of an object.
-    ///
-    /// # Errors
-    /// Fails if no file can be changed to that effect.
     pub fn set(&mut self, path: &[&str], key: &str, value: &str) -> anyhow::Result<()> {
         if self.get(path)[key] == value {
             return Ok(());
@@ -74,9 +70,6 @@ impl ComposeEditor {
     }
 
     /// Removes a key like those of [`Self::set`] from all files, and the collections in the object that this leaves empty.
-    ///
-    /// # Errors
-    /// Fails if the object still has the key afterwards.
     pub fn remove(&mut self, path: &[&str], key: &str) -> anyhow::Result<()> {
         if self.get(path).get(key).is_none() {
             return Ok(());
@@ -93,9 +86,6 @@ impl ComposeEditor {
     }
 
     /// Adds the entries of a YAML mapping or list to the one at `path`, which is created if necessary.
-    ///
-    /// # Errors
-    /// Fails if no file can be changed to that effect.
     pub fn extend(&mut self, path: &[&str], entries: &str) -> anyhow::Result<()> {
         let Some(new) = yaml::parse(entries, ADDED, &Diagnostics::default()).pop() else {
             bail!(refusal(path))

@@ -32,7 +32,6 @@ use crate::lookup;
 use crate::protocol::extract::ApiRequest;
 use crate::protocol::json_response::SnapshotResponse as _;
 
-/// Returns the details of a task.
 pub(crate) async fn inspect(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,

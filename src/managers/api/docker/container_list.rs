@@ -33,9 +33,6 @@ pub(crate) struct TaskContainerQuery {
 
 impl TaskContainerQuery {
     /// Parses a request for the containers of tasks; `None` for any other request.
-    ///
-    /// # Errors
-    /// 403 unless the caller is an admin.
     pub(crate) fn from_request(
         ctx: &HandlerContext,
         request: &Request<Body>,

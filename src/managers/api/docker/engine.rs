@@ -96,11 +96,8 @@ impl LocalEngineClient {
         Self { socket: Arc::new(socket), env, scope, range: Arc::default() }
     }
 
-    /// Forwards a request to the engine in an API version that it supports, and returns the engine's response.
-    ///
-    /// # Errors
-    /// 403 unless the caller is an admin; 503 when the engine cannot be reached; 400 when the engine is too old for the
-    /// request.
+    /// Forwards a request to the engine in an API version that it supports, and returns the engine's response. Fails with 403
+    /// unless the caller is an admin; 503 when the engine cannot be reached; 400 when the engine is too old for the request.
     pub(crate) async fn forward(
         &self,
         request: Request<Body>,
@@ -147,9 +144,6 @@ impl LocalEngineClient {
     }
 
     /// Forwards a request over a connection to any engine.
-    ///
-    /// # Errors
-    /// 502 when the engine closes the connection.
     pub(crate) async fn forward_over(
         &self,
         engine: impl ByteStream,

@@ -30,9 +30,6 @@ pub(crate) struct AllNodesEngineClient {
 
 impl AllNodesEngineClient {
     /// Sends a request to a node's engine and parses the whole response as JSON.
-    ///
-    /// # Errors
-    /// Fails within seconds if the node is unreachable, and with the engine's own message if it rejects the request.
     pub(crate) async fn request_json(
         &self,
         node: NodeId,

@@ -233,9 +233,6 @@ impl MergedEventStream {
 /// and closes once the engine responds again, so that the client reconnects and gets all events. Returns `None` if the
 /// engine is down and the client gave an end time (`until`).
 ///
-/// # Errors
-/// Fails if the engine rejects the filters.
-///
 /// The events have the format of the client's API version: old clients fail without members that
 /// newer versions leave out.
 async fn engine_lines(
@@ -325,9 +322,6 @@ fn translated(ctx: &HandlerContext, line: Vec<u8>) -> Option<StreamItem> {
 }
 
 /// Parses a time in the format that Docker clients send: Unix seconds with an optional fraction.
-///
-/// # Errors
-/// 400 for anything else.
 pub(crate) fn timestamp(text: &str) -> Result<Timestamp, Error> {
     let wrong = || Error::bad_request(format!("failed to parse {text:?} as a Unix time"));
     Timestamp::from_unix_text(text).ok_or_else(wrong)

@@ -128,10 +128,8 @@ impl ExecSessions {
         change(session);
     }
 
-    /// Checks whether a request concerns an exec session, before the request is forwarded to a Docker Engine.
-    ///
-    /// # Errors
-    /// Fails if the request queries the exit code of a session whose stream was interrupted.
+    /// Checks whether a request concerns an exec session, before the request is forwarded to a Docker Engine. Fails if the
+    /// request queries the exit code of a session whose stream was interrupted.
     pub(crate) fn before(&self, request: &mut Request<Body>) -> Result<ExecRequest, Error> {
         let path = request.uri().path().to_owned();
         let path = split_prefix(&path).map_or(&*path, |(_, rest)| rest);
@@ -157,10 +155,8 @@ impl ExecSessions {
         }
     }
 
-    /// Examines the Docker Engine's response to an exec request, and starts tracking a newly created exec session.
-    ///
-    /// # Errors
-    /// Fails if the response has the exit code of a session whose output was relayed before this daemon restarted.
+    /// Examines the Docker Engine's response to an exec request, and starts tracking a newly created exec session. Fails if the
+    /// response has the exit code of a session whose output was relayed before this daemon restarted.
     pub(crate) async fn after(
         &self,
         request: ExecRequest,

@@ -11,18 +11,12 @@ use crate::protocol::{extract, schemas};
 const QUERY_ECHOES: [&str; 4] = ["version", "rollback", "registryAuthFrom", "force"];
 
 /// Decodes a service spec from a request body.
-///
-/// # Errors
-/// Docker's error messages for an invalid spec, or the name of a member that this release does not support.
 pub(crate) fn decode(body: &[u8]) -> Result<ServiceSpec, Error> {
     read(extract::json(body, schemas::SERVICE)?, None)
 }
 
 /// Reads a service spec from a JSON body whose field names have been corrected to Docker's spelling. `name` is the
 /// service name if the body has none.
-///
-/// # Errors
-/// Fails with Docker's error message for an invalid spec, or with the name of a field that this release does not support.
 pub(crate) fn read(mut value: Value, name: Option<String>) -> Result<ServiceSpec, Error> {
     if let (Some(name), Some(members)) = (name, value.as_object_mut())
         && members.get("Name").is_none_or(|it| it.is_null() || it == "")

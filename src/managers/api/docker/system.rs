@@ -28,7 +28,6 @@ pub(crate) const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The API version (Engine 23) from which clients build images with BuildKit by default.
 const BUILDKIT_SINCE: ApiVersion = ApiVersion::new(1, 42);
 
-/// The version of this release.
 pub(crate) const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 /// `GET /_ping` and `HEAD /_ping`: tells a client that the API is up, and which API version it supports.

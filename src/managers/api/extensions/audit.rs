@@ -30,10 +30,8 @@ impl HandlerContext {
         self.deps.store.borrow().as_ref().map(swarm_raft::Store::view)
     }
 
-    /// Writes the audit record of an API request before the request is handled, if this kind of request requires that.
-    ///
-    /// # Errors
-    /// Fails if the record cannot be written; the request must then be rejected.
+    /// Writes the audit record of an API request before the request is handled, if this kind of request requires that. Fails if
+    /// the record cannot be written; the request must then be rejected.
     pub(crate) async fn audit_before(
         &self,
         actor: &AuditActor,

@@ -76,10 +76,7 @@ impl StackJobs {
         self.started.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Admits a job for the caller with this name.
-    ///
-    /// # Errors
-    /// Fails with 429 if the caller or the manager runs too many jobs.
+    /// Admits a job for the caller with this name. Fails with 429 if the caller or the manager runs too many jobs.
     pub(crate) fn reserve(
         &self,
         job: &StackJob,

@@ -25,9 +25,6 @@ fn invalid(field: &str, reason: &str) -> Error {
 }
 
 /// Decodes and validates the request body that registers an instance of an external service.
-///
-/// # Errors
-/// 400 with the invalid field, by the name that the client used.
 pub(super) fn decode(body: &[u8]) -> Result<(Registration, ExternalInstanceIdAndUrl), Error> {
     let Value::Object(mut members) = extract::json(body, &[])? else {
         return Err(Error::bad_request("the body must be a JSON object"));

@@ -15,9 +15,6 @@ use crate::error::Error;
 use crate::protocol::extract::QueryParams;
 
 /// Reads the filter of a request for the logs of a service's tasks.
-///
-/// # Errors
-/// 400 with the name of the invalid parameter.
 pub(crate) fn filter(
     params: &QueryParams,
     state: &State,
@@ -63,9 +60,6 @@ fn no_previous_task(name: &str) -> Error {
 }
 
 /// Returns the previous task of each replica of a service.
-///
-/// # Errors
-/// 404 if no replica has one.
 pub(crate) fn previous_tasks(state: &State, service: ServiceId) -> Result<BTreeSet<TaskId>, Error> {
     let histories = histories(state, service);
     let found: BTreeSet<TaskId> =
@@ -79,9 +73,6 @@ pub(crate) fn previous_tasks(state: &State, service: ServiceId) -> Result<BTreeS
 /// Returns the tasks whose logs a request asks for. `reference` is the task ID or replica name in the request, and `task`
 /// is the task that it resolved to. A task ID selects only that task. A replica name such as `web.1` selects the
 /// replica's tasks with the latest output.
-///
-/// # Errors
-/// 404 if the previous task is requested and there is none.
 pub(crate) fn referenced_tasks(
     state: &State,
     task: &Task,

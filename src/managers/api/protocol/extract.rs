@@ -54,9 +54,6 @@ impl QueryParams {
     }
 
     /// Parses a boolean query parameter strictly, as Docker does for some parameters with Go's `ParseBool`.
-    ///
-    /// # Errors
-    /// Docker's error message if the value is not a boolean.
     pub(crate) fn strict_bool(&self, name: &str) -> Result<bool, Error> {
         match self.get(name).unwrap_or_default() {
             "1" | "t" | "T" | "true" | "True" | "TRUE" => Ok(true),
@@ -69,9 +66,6 @@ impl QueryParams {
 
     /// Parses the mandatory `version` query parameter of an update, which is the object version that the client last
     /// read.
-    ///
-    /// # Errors
-    /// Docker's error message if the parameter is missing or not a number.
     pub(crate) fn version(&self, kind: &str) -> Result<Revision, Error> {
         let text = self.get("version").unwrap_or_default();
         text.parse().map(Revision).map_err(|_| {
@@ -132,9 +126,6 @@ impl<S: Sync> FromRequestParts<S> for ApiRequest {
 
 /// Decodes a JSON request body, whatever its content type, and corrects the letter case of its field names to Docker's
 /// spelling.
-///
-/// # Errors
-/// 400 when the body is not a JSON object.
 pub(crate) fn json(body: &[u8], schema: Schema) -> Result<Value, Error> {
     let value: Value = parsed(body)?;
     if !value.is_object() {
@@ -143,10 +134,8 @@ pub(crate) fn json(body: &[u8], schema: Schema) -> Result<Value, Error> {
     normalised(value, schema)
 }
 
-/// Corrects the letter case of JSON field names to Docker's spelling.
-///
-/// # Errors
-/// 400 with the first member that has another type than its schema says.
+/// Corrects the letter case of JSON field names to Docker's spelling. Fails with 400 with the first member that has another
+/// type than its schema says.
 pub(crate) fn normalised(mut value: Value, schema: Schema) -> Result<Value, Error> {
     member_names::normalise(&mut value, schema).map_err(Error::bad_request)?;
     Ok(value)
@@ -172,10 +161,8 @@ pub(crate) fn is_own_client(headers: &http::HeaderMap) -> bool {
     headers.get(http::header::USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"swarm/"))
 }
 
-/// Deserializes a JSON value whose field names have already been corrected to Docker's spelling.
-///
-/// # Errors
-/// 400 with the path of the member that does not fit the type.
+/// Deserializes a JSON value whose field names have already been corrected to Docker's spelling. Fails with 400 with the path
+/// of the member that does not fit the type.
 pub(crate) fn typed<T: DeserializeOwned>(value: Value) -> Result<T, Error> {
     serde_path_to_error::deserialize(value).map_err(|error| Error::bad_request(error.to_string()))
 }

@@ -15,9 +15,6 @@ pub(crate) struct FilterMap(BTreeMap<String, Vec<String>>);
 
 impl FilterMap {
     /// Parses the `filters` query parameter of a request.
-    ///
-    /// # Errors
-    /// 400 when the parameter has neither form.
     pub(crate) fn parse(params: &QueryParams) -> Result<Self, Error> {
         let text = params.get("filters").unwrap_or_default();
         if text.trim().is_empty() {
@@ -51,9 +48,6 @@ impl FilterMap {
     }
 
     /// Parses the `filters` query parameter, and rejects filter keys that the endpoint does not support.
-    ///
-    /// # Errors
-    /// 400, as [`Self::parse`], and Docker's text for an unknown key.
     pub(crate) fn only(params: &QueryParams, known: &[&str]) -> Result<Self, Error> {
         let filters = Self::parse(params)?;
         match filters.0.keys().find(|key| !known.contains(&key.as_str())) {
@@ -63,9 +57,6 @@ impl FilterMap {
     }
 
     /// Rejects the filter if the given key has a value that is not in the list of allowed values.
-    ///
-    /// # Errors
-    /// Docker's text and status for an invalid value.
     pub(crate) fn among(self, key: &str, values: &[&str]) -> Result<Self, Error> {
         match self.values(key).iter().find(|value| !values.contains(&value.as_str())) {
             Some(value) => Err(Error::internal(format!("Invalid {key} filter: '{value}'"))),
@@ -102,7 +93,6 @@ impl FilterMap {
         self.0.iter().map(|(key, values)| (key.clone(), set(values))).collect()
     }
 
-    /// Returns the values of a filter key.
     pub(crate) fn values(&self, key: &str) -> &[String] {
         self.0.get(key).map_or(&[], Vec::as_slice)
     }

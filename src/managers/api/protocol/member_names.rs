@@ -46,11 +46,9 @@ use JsonFieldKind::{
 /// The known fields of a JSON object in a request body, each with Docker's spelling of its name and its expected type.
 pub(crate) type Schema = &'static [(&'static str, JsonFieldKind)];
 
-/// Corrects the member names of a value to the schema's spelling and drops `null`s, recursively.
-///
-/// # Errors
-/// The first member whose type clients could not decode, with its path and the expected type. One such member would make
-/// the list of all services undecodable for clients.
+/// Corrects the member names of a value to the schema's spelling and drops `null`s, recursively. Fails with the first member
+/// whose type clients could not decode, with its path and the expected type. One such member would make the list of all
+/// services undecodable for clients.
 pub(crate) fn normalise(value: &mut Value, schema: Schema) -> Result<(), String> {
     let Value::Object(members) = value else { return Ok(()) };
     let given = std::mem::take(members);

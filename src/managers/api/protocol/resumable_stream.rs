@@ -119,7 +119,6 @@ impl StreamPositions {
         is_new.then(|| StreamRecord { position: latest.encode(&source), data })
     }
 
-    /// Builds the response that streams these items.
     pub(crate) fn respond(
         mut self,
         items: impl Stream<Item = Result<StreamItem, IncompleteStreamError>> + Send + 'static,

@@ -164,9 +164,6 @@ impl WebSocket {
     }
 
     /// Sends a message, and waits while the client is slow to read.
-    ///
-    /// # Errors
-    /// Fails if the connection is closed or lost.
     pub(crate) async fn send(&mut self, message: Message) -> Result<(), WebSocketError> {
         self.stream.send(message).await
     }

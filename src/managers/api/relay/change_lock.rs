@@ -16,7 +16,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct ChangeLock(PathBuf);
 
 impl ChangeLock {
-    #[must_use]
     pub fn of(socket: &Path) -> Self {
         Self(socket.with_extension("changes"))
     }

@@ -51,9 +51,6 @@ impl ServerLifecycle {
     }
 
     /// Waits until a request can be handled. For a change, returns a token that delays the daemon's stop.
-    ///
-    /// # Errors
-    /// The response of a daemon that is stopping.
     pub(crate) async fn admit(
         &self,
         request: &request::Parts,

@@ -60,7 +60,6 @@ pub enum ApiListenError {
         /// The path of the Unix socket.
         path: PathBuf,
     },
-    /// The path exists and is not a socket.
     #[error("{} exists and is not a socket; remove it, or choose another path", path.display())]
     NotASocket {
         /// The path at which the Unix socket was to be created.
@@ -92,14 +91,12 @@ pub struct LocalApi {
 
 impl LocalApi {
     /// Creates the API. Its background tasks are cancelled when the given task scope ends.
-    #[must_use]
     pub fn new(deps: ApiDependencies, scope: &AsyncTaskScope) -> Self {
         let ctx = HandlerContext::start(deps, scope.child("api"));
         Self { use_cases: use_cases(&ctx), api: ApiHttpService::new(ctx) }
     }
 
     /// Returns the application layer (the use cases) that this API's handlers call.
-    #[must_use]
     pub fn use_cases(&self) -> UseCases {
         self.use_cases.clone()
     }
@@ -212,13 +209,11 @@ pub struct ApiServerHandle {
 
 impl ApiServerHandle {
     /// Returns a handle that serves this API to remote clients, which must authenticate.
-    #[must_use]
     pub fn remote(&self) -> RemoteApi {
         self.remote.clone()
     }
 
     /// Returns the application layer (the use cases) that this API's handlers call.
-    #[must_use]
     pub fn use_cases(&self) -> UseCases {
         use_cases(&self.remote.ctx)
     }
@@ -245,9 +240,6 @@ impl ApiServerHandle {
 }
 
 /// Serves the API on a Unix socket until the given async task scope is cancelled.
-///
-/// # Errors
-/// When the socket cannot be opened; the error text says what to do.
 pub async fn serve(
     settings: ApiSettings,
     deps: ApiDependencies,

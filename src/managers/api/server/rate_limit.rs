@@ -88,9 +88,6 @@ impl RateLimiters {
     }
 
     /// Delays a request until the account's rate limit admits it.
-    ///
-    /// # Errors
-    /// 429 when too many of its requests wait.
     pub(crate) async fn throttle_account(&self, account: &str) -> Result<(), Response> {
         let clock = &self.clock;
         let now = clock.instant();

@@ -179,10 +179,7 @@ impl RouteAccessRule {
     }
 
     /// Checks that this access rule allows an account to make the request. `id` is the object name or ID in the request's
-    /// path.
-    ///
-    /// # Errors
-    /// 403 with the missing permission, or the lookup error if the object does not exist.
+    /// path. Fails with 403 with the missing permission, or the lookup error if the object does not exist.
     pub(crate) fn authorize(
         &self,
         state: &State,

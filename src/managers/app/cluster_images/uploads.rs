@@ -174,7 +174,6 @@ impl<'a> ImagePush<'a> {
 enum BlobLookupKey {
     /// The digest of an uncompressed layer.
     Layer(ContentDigest),
-    /// The digest of a config.
     Config(ContentDigest),
 }
 

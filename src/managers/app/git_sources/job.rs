@@ -96,10 +96,8 @@ impl GitDeployJob {
         }
     }
 
-    /// Returns the account with which this job makes API requests.
-    ///
-    /// # Errors
-    /// Fails once the deployment has been cancelled, or the owner of the git source has lost the right to it.
+    /// Returns the account with which this job makes API requests. Fails once the deployment has been cancelled, or the owner
+    /// of the git source has lost the right to it.
     pub fn account(&self, state: &State) -> Result<Account, Error> {
         let is_current = |source: &&std::sync::Arc<GitSource>| {
             source.status.running.as_ref() == Some(&self.deploy)

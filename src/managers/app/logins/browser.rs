@@ -28,9 +28,6 @@ pub struct SessionCredentials {
 }
 
 /// Logs in with an API token. Returns the account name and the session credentials.
-///
-/// # Errors
-/// [`ErrorKind::Unauthorised`] if the token is not valid.
 pub async fn log_in(
     app: &App,
     mut actor: AuditActor,

@@ -97,9 +97,6 @@ impl IssuerCache {
 
 impl App {
     /// Fetches an issuer's discovery document and keys, unless the last attempt was less than `min_interval` ago.
-    ///
-    /// # Errors
-    /// A message for users that says why the fetch failed.
     pub(crate) async fn refresh_issuer(
         &self,
         issuer: &str,
@@ -139,10 +136,7 @@ impl App {
     }
 
     /// Returns an OIDC issuer's cached metadata. The metadata is refreshed first, subject to a rate limit, if it has
-    /// expired or fails the caller's `suffices` predicate.
-    ///
-    /// # Errors
-    /// Fails if the fetch failed and no usable metadata is cached.
+    /// expired or fails the caller's `suffices` predicate. Fails if the fetch failed and no usable metadata is cached.
     pub(super) async fn issuer_metadata(
         &self,
         issuer: &str,
@@ -171,9 +165,6 @@ impl App {
     }
 
     /// Verifies the claims and the signature of an identity provider's token. Returns its expiry time.
-    ///
-    /// # Errors
-    /// The reason why the token is not valid.
     pub(super) async fn verify_token(
         &self,
         token: &Jwt<'_>,
@@ -194,9 +185,6 @@ impl App {
     }
 
     /// Verifies an identity provider's token and returns the identity in it.
-    ///
-    /// # Errors
-    /// The reason why the token is not valid.
     pub async fn identify(
         &self,
         access: &AccessSpec,

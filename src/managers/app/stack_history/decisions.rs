@@ -31,9 +31,6 @@ pub struct NewDeploy {
 
 /// Adds a running deployment to the history, after an entry for the present state if no entry has it. Returns the number
 /// of the new deployment.
-///
-/// # Errors
-/// Fails if another deployment is changing the stack, or has begun since this one was planned.
 pub(super) fn begin(
     edit: &mut StackHistoryEdit<'_>,
     author: &str,

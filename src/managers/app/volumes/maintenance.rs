@@ -200,9 +200,6 @@ pub async fn mark_superseded(app: &App, volume: &str, copy: SupersededCopy) -> b
 
 /// Takes back [`mark_superseded`] if a command has made the copy current meanwhile: the node may have written the marker after
 /// that command had it removed.
-///
-/// # Errors
-/// If the state cannot be read, or the node does not answer.
 pub async fn unmark_if_current(app: &App, node: NodeId, volume: &str) -> Result<(), Error> {
     let copy = app.read_to_change().await?.view.data().claimed_copy(node, volume);
     if copy.is_some_and(|it| !it.is_in_maintenance()) {

@@ -58,9 +58,6 @@ pub(super) struct MovePlan {
 impl MovePlan {
     /// Plans the move of a volume, together with the other volumes that must stay on the same node because services use
     /// them together.
-    ///
-    /// # Errors
-    /// If the move is not possible; the message gives the reason and the next step.
     pub(super) fn new(state: &State, volume: &str, from: NodeId, to: &Node) -> Result<Self, Error> {
         let data = state.data();
         let group = VolumeGroup::of(data, data.claimed_copy(from, volume).into_iter().collect());
@@ -89,9 +86,6 @@ impl MovePlan {
     }
 
     /// Plans a volume move to the best node that can take the volume. The nodes in `except` are left out.
-    ///
-    /// # Errors
-    /// Fails if no node can take the volume. The error gives the reason for the best node.
     pub(super) fn to_best_node(
         state: &State,
         volume: &str,

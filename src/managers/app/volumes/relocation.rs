@@ -33,10 +33,8 @@ pub(super) enum VolumeGroupSplitPolicy {
     AcceptIfStopped,
 }
 
-/// Checks that a volume can be taken from a node.
-///
-/// # Errors
-/// If nothing stops a task that writes to it there, so that its successor would wait for ever.
+/// Checks that a volume can be taken from a node. Fails if nothing stops a task that writes to it there, so that its successor
+/// would wait for ever.
 pub(super) fn check_fenced(state: &State, node: NodeId, volume: &str) -> Result<(), Error> {
     state.unfenced_writer_advice(node, volume).map_or(Ok(()), |advice| {
         Err(Error::conflict(format!(
@@ -46,9 +44,6 @@ pub(super) fn check_fenced(state: &State, node: NodeId, volume: &str) -> Result<
 }
 
 /// Checks that the services that use the relocated volumes could run on `node` after the relocation.
-///
-/// # Errors
-/// If a service could not run there; the message gives the reason and the command that resolves it.
 pub(super) fn check(
     state: &State,
     node: &Node,
@@ -202,9 +197,6 @@ fn explain(
 
 /// Returns the volume claims (the records of which node holds a service's data) that are reassigned to `node` if a user
 /// chooses that node's copy of the volume. The list is empty if no service has its data in a volume with this name.
-///
-/// # Errors
-/// Fails if the slots of a service each have their own copy of the volume, and it is ambiguous which copy is replaced.
 pub(super) fn claims_to_replace(
     state: &State,
     node: &Node,

@@ -283,7 +283,6 @@ pub struct StoredBackup {
     pub restore_test: Option<RestoreTest>,
 }
 
-/// Lists the backups of a volume.
 pub async fn list(
     app: &App,
     view: &View,

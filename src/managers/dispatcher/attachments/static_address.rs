@@ -20,9 +20,6 @@ pub(super) struct StaticAddress<'a> {
 impl StaticAddress<'_> {
     /// Returns the changes that give the address to the task of a new attachment. An attachment of the same node loses it: the
     /// node's engine lets only one container run with an address, and Compose creates a container before it stops the old one.
-    ///
-    /// # Errors
-    /// Why the address is not available.
     pub(super) fn reserve(
         self,
         state: &State,

@@ -32,9 +32,6 @@ pub enum ContainerResumption {
 
 impl NodeTunnels {
     /// Makes a version of a standby copy the content of its volume, if it is still in the staging directory.
-    ///
-    /// # Errors
-    /// Fails if the node is unreachable or does not have that version; the error names the node.
     pub async fn install_standby(
         &self,
         node: NodeId,
@@ -55,9 +52,6 @@ impl NodeTunnels {
 
     /// Has a node stop tasks because of a fault of their volume, even if it cannot take new assignments. It reports their end
     /// as usual.
-    ///
-    /// # Errors
-    /// Fails if the node is unreachable; the error names the node.
     pub async fn stop_writers(
         &self,
         node: NodeId,
@@ -76,9 +70,6 @@ impl NodeTunnels {
 
 impl VolumeTransfer {
     /// Runs a pass while the volume's containers are paused. It has no bandwidth limit, which would prolong the pause.
-    ///
-    /// # Errors
-    /// Fails if a node is lost, or if the target's disk does not return what was written.
     pub async fn paused_pass(
         &mut self,
         resumption: ContainerResumption,
@@ -97,9 +88,6 @@ impl VolumeTransfer {
     }
 
     /// Checks that the volume has not changed since the pass after which its containers have stayed paused.
-    ///
-    /// # Errors
-    /// Fails if it has, or if the source node is lost.
     pub async fn verify_unchanged(&mut self) -> Result<(), TunnelError> {
         self.source.send(encoded(Frame::Verify(true))).await?;
         while !matches!(self.next().await?, Frame::Passed(_)) {}
@@ -107,17 +95,11 @@ impl VolumeTransfer {
     }
 
     /// Lets the containers continue that have stayed paused after a pass.
-    ///
-    /// # Errors
-    /// Fails if the source node is lost.
     pub async fn resume_containers(&mut self) -> Result<(), TunnelError> {
         self.source.send(encoded(Frame::Resume(true))).await
     }
 
     /// Ends a transfer into a staging directory, which then has the complete version of the given time.
-    ///
-    /// # Errors
-    /// Fails if the target does not confirm it.
     pub async fn end_staged(self, as_of: Timestamp) -> Result<(), TunnelError> {
         self.send_end(VolumeEnd { usable: false, as_of: as_of.0 }).await
     }

@@ -9,7 +9,6 @@ use super::{TransferProgress, VolumeCopyPassKind, VolumeCopyRole, VolumeTransfer
 impl VolumeTransfer {
     /// If the target node of a volume transfer already had an unrelated volume of the same name, it has moved that data
     /// to a new volume. Returns the name of that new volume, if there is one.
-    #[must_use]
     pub fn kept(&self) -> Option<&str> {
         self.kept.as_deref()
     }
@@ -45,10 +44,8 @@ impl VolumeTransfer {
     }
 
     /// Runs one round of an incremental volume transfer, which makes the files on the target node equal to those on the
-    /// source node. `rate` limits the bytes per second; 0 means no limit.
-    ///
-    /// # Errors
-    /// When a node is lost, or its disk fails. What has arrived is kept.
+    /// source node. `rate` limits the bytes per second; 0 means no limit. Fails when a node is lost, or its disk fails. What
+    /// has arrived is kept.
     pub async fn pass(
         &mut self,
         kind: VolumeCopyPassKind,
@@ -62,9 +59,6 @@ impl VolumeTransfer {
 
     /// Ends a volume transfer. The copy on the target node is either kept unused for failover (standby) or becomes the
     /// copy that containers use (active).
-    ///
-    /// # Errors
-    /// When the target does not confirm it.
     pub async fn end(self, role: VolumeCopyRole) -> Result<(), TunnelError> {
         self.send_end(VolumeEnd { usable: role == VolumeCopyRole::Active, as_of: 0 }).await
     }

@@ -72,7 +72,6 @@ impl Debug for SegmentedLogStorage {
 
 impl SegmentedLogStorage {
     /// Whether a directory contains a Raft log that is stored in segment files.
-    #[must_use]
     pub(crate) fn exists(dir: &Path) -> bool {
         recover::numbers(dir).is_ok_and(|numbers| !numbers.is_empty())
     }
@@ -99,7 +98,6 @@ impl SegmentedLogStorage {
     }
 
     /// Returns all named metadata values.
-    #[must_use]
     pub(crate) fn all_meta(&self) -> BTreeMap<String, Vec<u8>> {
         self.index().meta.clone()
     }

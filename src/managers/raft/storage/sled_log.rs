@@ -34,7 +34,6 @@ impl Debug for SledLogStorage {
 
 impl SledLogStorage {
     /// Whether a directory contains a sled database.
-    #[must_use]
     pub fn exists(dir: &Path) -> bool {
         dir.join("db").exists() || dir.join("conf").exists()
     }

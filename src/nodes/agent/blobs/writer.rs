@@ -78,7 +78,6 @@ impl BlobWriter {
         self.offset == self.expected.blob.size
     }
 
-    /// Appends bytes to the blob.
     pub(super) fn append(mut self, bytes: &[u8]) -> Result<Self, BlobStoreError> {
         let size = self.expected.blob.size;
         if bytes.len() as u64 > size - self.offset {

@@ -29,9 +29,6 @@ const DATAGRAMS_PER_PEER: usize = 8;
 const SEND_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Serves a manager's request to check that the nodes can reach each other on the WireGuard UDP port.
-///
-/// # Errors
-/// When this node cannot take part, or the manager has gone.
 pub(crate) async fn serve(
     env: &Env,
     shared: &SharedState,

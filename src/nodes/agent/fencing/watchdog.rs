@@ -66,15 +66,9 @@ pub trait WatchdogLink: Send + Sync + Debug {
     fn now(&self) -> Instant;
 
     /// Sends a request, and waits for the response without a limit.
-    ///
-    /// # Errors
-    /// When no watchdog runs, or it must be replaced.
     async fn call(&self, request: WatchdogRequest) -> io::Result<VolumeLeaseTable>;
 
     /// Starts a watchdog with an empty table.
-    ///
-    /// # Errors
-    /// When the process cannot be started.
     async fn start(&self) -> io::Result<()>;
 
     /// Kills the watchdog, if one runs. The kernel's deadlines stay.
@@ -84,9 +78,6 @@ pub trait WatchdogLink: Send + Sync + Debug {
 /// The containers of this host's at-most-once tasks.
 pub trait WriterContainers: Send + Debug {
     /// Makes the containers of a task comply with a permit. Returns whether one of them has a process.
-    ///
-    /// # Errors
-    /// When one has, but the kernel has refused its deadline.
     fn enforce(
         &mut self,
         task: TaskId,
@@ -95,9 +86,6 @@ pub trait WriterContainers: Send + Debug {
     ) -> io::Result<bool>;
 
     /// Has the containers of a task killed at a deadline even if the watchdog fails; `None` cancels that.
-    ///
-    /// # Errors
-    /// When the timer cannot be set.
     fn set_kill_timer(
         &mut self,
         _task: TaskId,
@@ -136,7 +124,6 @@ struct WatchdogState {
 
 impl LeaseWatchdog {
     /// The clock of `env` must be that of [`WatchdogLink::now`].
-    #[must_use]
     pub fn new(env: Env, containers: Box<dyn WriterContainers>) -> Self {
         Self {
             env,

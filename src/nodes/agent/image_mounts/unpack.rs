@@ -27,10 +27,8 @@ const MAX_HEADER_BYTES: u64 = 64 << 10;
 /// The permission bits that an unpacked file may have: no setuid, setgid or sticky bit, and only the owner may write.
 const PERMITTED_MODE: u32 = 0o755;
 
-/// Unpacks a tar archive that is compressed with gzip into the new directory `root`.
-///
-/// # Errors
-/// An error of the kind [`ErrorKind::InvalidData`] if the archive has an unsafe entry or exceeds a limit.
+/// Unpacks a tar archive that is compressed with gzip into the new directory `root`. Fails with an error of the kind
+/// [`ErrorKind::InvalidData`] if the archive has an unsafe entry or exceeds a limit.
 pub(super) fn unpack(layer: impl Read, root: &Path, owner: RootUserMapping) -> io::Result<()> {
     let budget = Cell::new(MAX_HEADER_BYTES);
     let mut archive = TarReader::new(BudgetedReader(MultiGzDecoder::new(layer), &budget));

@@ -11,7 +11,6 @@ use swarm_domain::collections::DynSort as _;
 ///
 /// A lost manager on this node is tried even if it is not in the list: after an address change, it may have sent the
 /// manager list before it had its own new address.
-#[must_use]
 pub fn in_order(
     mut known: Vec<SocketAddr>,
     own: IpAddr,

@@ -97,7 +97,6 @@ impl TaskRunner {
         auxiliary::failure_reason(auxiliaries(wanted), others, index)
     }
 
-    /// The name of one of the task's auxiliary containers.
     pub(super) fn auxiliary_name(wanted: &TaskAssignment, index: usize) -> String {
         auxiliary::name(auxiliaries(wanted), index).to_owned()
     }

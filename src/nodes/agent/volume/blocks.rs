@@ -24,7 +24,6 @@ const READ_AHEAD_BLOCKS: usize = 4;
 /// the peer node.
 const POOLED_BUFFERS: usize = 48;
 
-/// The digest of a block.
 pub(super) type Digest = [u8; 32];
 /// The digests of a file's blocks.
 pub(super) type BlockDigests = Vec<Digest>;

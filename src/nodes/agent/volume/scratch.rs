@@ -85,7 +85,6 @@ impl VolumeManager {
         })
     }
 
-    /// Removes a scratch directory, if it is there.
     pub(super) async fn remove_scratch(&self, directory: PathBuf) {
         let work = move || remove_all(&directory).map_err(failed_at(&directory));
         if let Err(error) = blocking(&self.scope, work).await {

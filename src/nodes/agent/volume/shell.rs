@@ -203,7 +203,6 @@ impl VolumeManager {
         }))
     }
 
-    /// Starts a shell command in a container.
     pub(super) async fn start_command(
         &self,
         target: &ContainerForBackupCommand,

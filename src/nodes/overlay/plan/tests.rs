@@ -118,7 +118,6 @@ fn facts() -> LocalNetworkInputs<'static> {
     }
 }
 
-/// The desired network of a node for an assignment set.
 fn desired(set: &AssignmentSet, me: NodeId) -> DesiredNetworkState {
     let local = facts();
     DesiredNetworkState::default().next(set, me, local)

@@ -98,7 +98,6 @@ pub(crate) const fn inner_port(port: u16) -> u16 {
 }
 
 /// Returns the bytes that encryption adds to each packet, given the node's tunnel address.
-#[must_use]
 pub fn encryption_overhead(local: IpAddr) -> u32 {
     // WireGuard 32, UDP 8, and IPv4 20 or IPv6 40. Behind NAT, the uplink's MTU is often smaller than the router reports.
     (if local.is_ipv4() { 60 } else { 80 }) + if is_tunnel_address(local) { 20 } else { 0 }

@@ -78,7 +78,6 @@ impl PacketBatch {
         self.add(to, packet);
     }
 
-    /// Whether a packet can be appended to the batch.
     fn can_append(&self, to: SocketAddr, length: usize) -> bool {
         let is_even = self.size > 0 && self.bytes.len().is_multiple_of(self.size);
         self.to.is_none()

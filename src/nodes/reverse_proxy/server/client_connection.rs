@@ -22,7 +22,6 @@ pub(super) const BODY_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a connection stays open without a request.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// The HTTP version of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HttpVersion {
     /// HTTP/1.x: one request at a time.
@@ -52,7 +51,6 @@ pub(super) struct ConnectionInfo {
 /// The state of a client's connection, which all its requests share.
 #[derive(Debug)]
 pub(super) struct ClientConnection {
-    /// The client's address.
     pub(super) client: IpAddr,
     /// Whether the connection uses TLS.
     pub(super) secure: bool,

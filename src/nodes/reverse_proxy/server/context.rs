@@ -41,7 +41,6 @@ pub(super) struct RequestContext {
     pub(super) is_retryable: bool,
     /// The size in bytes above which the request body is refused.
     pub(super) max_body_bytes: u64,
-    /// The request body, if there is one.
     pub(super) replayable_body: Option<Arc<ReplayableBody>>,
     /// The guard that counts this request as in flight at the task that serves it.
     pub(super) in_flight: Option<InFlightRequest>,

@@ -69,7 +69,6 @@ pub(super) struct ErrorPages {
 /// The properties of a request, besides its head, that middleware can use.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestInfo<'a> {
-    /// The client's address.
     pub(super) client: IpAddr,
     /// Whether the client used TLS, to this proxy or to a trusted proxy in front of it.
     pub(super) secure: bool,

@@ -47,7 +47,6 @@ pub(super) enum PoolName<'a> {
 }
 
 impl ConfigSnapshot {
-    /// Returns the backend pool with a name.
     pub(super) fn pool(&self, name: PoolName<'_>) -> Option<&Arc<BackendPool>> {
         match name {
             PoolName::Route(name) => self.backend_pools.get(name),

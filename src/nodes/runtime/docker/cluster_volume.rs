@@ -67,9 +67,6 @@ impl Ownership {
 
 /// Prepares the root of a cluster volume that was just mounted: removes an empty `lost+found`, beside which databases
 /// refuse to initialize, and makes a new volume writable for a group. `fsck` creates that directory when it needs it.
-///
-/// # Errors
-/// Fails if the volume cannot be made writable.
 pub fn prepare_cluster_volume(dir: &Path, writable_group: Option<u32>) -> io::Result<()> {
     fs::remove_dir(dir.join("lost+found")).ok();
     writable_group.map_or(Ok(()), |group| make_writable(dir, group))

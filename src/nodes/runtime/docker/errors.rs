@@ -33,7 +33,6 @@ impl Error {
 
     /// Whether this error means that an engine network has disappeared, as after `docker network prune`, and must be
     /// created again before the call is retried.
-    #[must_use]
     pub fn is_lost_network(&self) -> bool {
         matches!(self, Self::Transient(text) if text.contains("network") && text.contains("not found"))
     }

@@ -17,7 +17,6 @@ use crate::PauseState;
 const CONTAINER_ID_LENGTH: usize = 64;
 
 /// Whether a text is a whole container ID. A shorter one could occur in the name of any cgroup.
-#[must_use]
 pub fn is_container_id(text: &str) -> bool {
     text.len() == CONTAINER_ID_LENGTH && text.bytes().all(|it| it.is_ascii_hexdigit())
 }
@@ -31,7 +30,6 @@ pub enum Freezer {
 
 impl Freezer {
     /// Finds the cgroup without asking the engine. Returns `None` if no process of the container is visible.
-    #[must_use]
     pub fn find(container: &str) -> Option<Self> {
         processes_of(container).next().map(|(_, freezer)| freezer)
     }
@@ -54,7 +52,6 @@ impl Freezer {
         }
     }
 
-    #[must_use]
     pub fn is_frozen(&self) -> bool {
         let (file, frozen) = self.setting(PauseState::Paused);
         std::fs::read_to_string(file).is_ok_and(|it| it.trim() == frozen)
@@ -76,7 +73,6 @@ pub struct ContainerProcess {
 
 impl ContainerProcess {
     /// Finds one without asking the engine. Its descendants do not count, since they may have other namespaces.
-    #[must_use]
     pub fn find(container: &str) -> Option<Self> {
         let parent_of = |pid: i64| {
             let status = std::fs::read(format!("/proc/{pid}/status")).ok()?;
@@ -89,13 +85,11 @@ impl ContainerProcess {
         Some(Self { container: container.to_owned(), pid })
     }
 
-    #[must_use]
     pub fn exists(&self) -> bool {
         is_process_of(self.pid, &self.container)
     }
 
     /// Opens the process's network namespace, unless that is the host's.
-    #[must_use]
     pub fn own_network_namespace(&self) -> Option<File> {
         let namespace = File::open(format!("/proc/{}/ns/net", self.pid)).ok()?;
         let inode = namespace.metadata().ok()?.ino();

@@ -136,7 +136,6 @@ impl DockerRuntime {
         .await
     }
 
-    /// The logs of an auxiliary container of a task.
     pub(super) async fn read_auxiliary_logs(
         &self,
         task: TaskId,

@@ -11,7 +11,6 @@ use super::{ContainerCreationInput, Error, user_mount};
 
 /// The directory in which CSI plugins mount volumes. It lies next to the daemon's run directory, not in it, so that
 /// `rm -r` of the run directory cannot delete data in volumes.
-#[must_use]
 pub fn csi_directory(run_dir: &Path) -> PathBuf {
     let mut name = run_dir.file_name().unwrap_or_default().to_owned();
     name.push("-csi");
@@ -19,7 +18,6 @@ pub fn csi_directory(run_dir: &Path) -> PathBuf {
 }
 
 /// The path below the directory of CSI mounts at which a plugin publishes a volume.
-#[must_use]
 pub fn csi_target_path(directory: &Path, volume: ClusterVolumeId) -> PathBuf {
     directory.join(volume.to_string()).join("target")
 }

@@ -20,7 +20,6 @@ pub struct ImageMount {
 }
 
 /// Returns the image mounts of one of a task's containers.
-#[must_use]
 pub fn image_mounts(plan: &ContainerCreationInput) -> Vec<ImageMount> {
     let mounts = plan.spec.task_template.container_spec.mounts.iter().enumerate();
     let images = mounts.filter_map(|(index, mount)| {

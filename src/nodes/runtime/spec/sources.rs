@@ -24,9 +24,6 @@ pub struct BindSource {
 }
 
 /// The paths of the host that the mounts of a task's containers refer to.
-///
-/// # Errors
-/// [`Error::Permanent`] if a template is invalid.
 pub fn bind_sources(plan: &ContainerCreationInput) -> Result<Vec<BindSource>, Error> {
     let mut sources = Vec::new();
     for mount in plan.spec.task_template.containers().flat_map(|it| &it.mounts) {
@@ -50,7 +47,6 @@ pub fn bind_sources(plan: &ContainerCreationInput) -> Result<Vec<BindSource>, Er
 /// A bind mount whose source the agent checks or creates, with its templates expanded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostPathMount {
-    /// The path of the host that is mounted.
     pub source: String,
     /// The host path of the bind mount's source, without its subpath.
     pub root: String,
@@ -65,9 +61,7 @@ pub struct HostPathMount {
     pub access: MountAccess,
 }
 
-/// Returns the bind mounts of one of a task's containers whose host paths the agent must check or create.
-///
-/// # Errors
+/// Returns the bind mounts of one of a task's containers whose host paths the agent must check or create. Fails with
 /// [`Error::Permanent`] if a template or an option is invalid.
 pub fn host_path_mounts(plan: &ContainerCreationInput) -> Result<Vec<HostPathMount>, Error> {
     let text = |text: &str| expand(text, plan).map_err(|error| permanent(&error));
@@ -97,7 +91,6 @@ pub fn host_path_mounts(plan: &ContainerCreationInput) -> Result<Vec<HostPathMou
 
 /// The mount targets of the volumes that must be world-writable, each with the ID of the group that should own the
 /// directory.
-#[must_use]
 pub fn writable_mounts(body: &ContainerCreateBody) -> BTreeMap<String, u32> {
     let mounts = body.host_config.iter().flat_map(|host| host.mounts.iter().flatten());
     let wanted = mounts.filter_map(|mount| {
@@ -108,9 +101,6 @@ pub fn writable_mounts(body: &ContainerCreateBody) -> BTreeMap<String, u32> {
 }
 
 /// The volume mounts of a task's containers, each with the name of its volume after template expansion.
-///
-/// # Errors
-/// [`Error::Permanent`] if a template is invalid.
 pub fn named_volumes(plan: &ContainerCreationInput) -> Result<Vec<(String, &Mount)>, Error> {
     let mounts = plan.spec.task_template.containers().flat_map(|it| &it.mounts);
     let volumes = mounts.filter(|mount| mount.kind == MountKind::Volume);

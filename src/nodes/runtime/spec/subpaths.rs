@@ -28,17 +28,14 @@ pub struct SubpathMount {
 
 /// The directory with the subpath mount points of all tasks. It lies next to the daemon's run directory, not in it, so
 /// that `rm -r` of the run directory cannot delete data in volumes.
-#[must_use]
 pub fn subpath_directory(run_dir: &Path) -> PathBuf {
     let mut name = run_dir.file_name().unwrap_or_default().to_owned();
     name.push("-subpaths");
     run_dir.with_file_name(name)
 }
 
-/// Returns the volume subpath mounts of one of a task's containers.
-///
-/// # Errors
-/// [`Error::Permanent`] if a template is invalid or expands to a path outside the volume.
+/// Returns the volume subpath mounts of one of a task's containers. Fails with [`Error::Permanent`] if a template is invalid or
+/// expands to a path outside the volume.
 pub fn subpath_mounts(plan: &ContainerCreationInput) -> Result<Vec<SubpathMount>, Error> {
     let text = |text: &str| expand(text, plan).map_err(|error| permanent(&error));
     let mut all = Vec::new();

@@ -24,10 +24,8 @@ pub(super) struct RelayCaller {
 }
 
 impl RelayCaller {
-    /// Identifies the client of a connection that was just accepted.
-    ///
-    /// # Errors
-    /// Fails if the process that connected has exited. Another process could use its connection without a name.
+    /// Identifies the client of a connection that was just accepted. Fails if the process that connected has exited. Another
+    /// process could use its connection without a name.
     pub(super) fn of(client: &UnixStream) -> io::Result<Self> {
         // A process outside of this PID namespace has the ID 0.
         let Some(pid) = client.peer_cred()?.pid().filter(|it| *it > 0) else {

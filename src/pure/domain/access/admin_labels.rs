@@ -104,7 +104,6 @@ impl ServiceSpec {
     }
 
     /// Whether this spec omits an admin-only label that the service's `current` spec has.
-    #[must_use]
     pub fn omits_admin_labels(&self, current: &Self, limits: &StackLimits) -> bool {
         !self.omitted_admin_labels(current, limits).is_empty()
     }

@@ -26,7 +26,6 @@ pub struct AuditRecord {
 
 impl AuditRecord {
     /// The hash of this record, which covers all earlier records through the hash chain.
-    #[must_use]
     pub fn hash(&self) -> [u8; 32] {
         let mut context = Context::new(&SHA256);
         context.update(&self.before);
@@ -86,7 +85,6 @@ pub struct CallingContainer {
 
 impl CallingContainer {
     /// The ID as `docker ps` shows it.
-    #[must_use]
     pub fn short_id(&self) -> &str {
         self.id.get(..12).unwrap_or(&self.id)
     }
@@ -97,20 +95,17 @@ const LOST: &str = "lost";
 
 impl AuditEvent {
     /// Returns the event by which a manager reports that it has lost audit records.
-    #[must_use]
     pub fn loss(manager: String) -> Self {
         let [who, action, what, result] = ["swarm", "record", "audit", LOST].map(str::to_owned);
         Self { who, manager, action, what, result, ..Self::default() }
     }
 
     /// Whether the event reports the loss of audit records.
-    #[must_use]
     pub fn is_loss(&self) -> bool {
         self.result == LOST
     }
 
     /// Serializes the event, truncated so that no request can fill the log.
-    #[must_use]
     pub fn to_text(&self) -> String {
         let text = |event: &Self| serde_json::to_string(event).unwrap_or_default();
         let whole = text(self);
@@ -124,7 +119,6 @@ impl AuditEvent {
     }
 
     /// Parses the text of a record, ignoring fields added by newer releases.
-    #[must_use]
     pub fn read(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_default()
     }
@@ -148,9 +142,6 @@ impl Default for AuditLimits {
 
 impl AuditLimits {
     /// Validates the limits. Very small limits would effectively disable the log.
-    ///
-    /// # Errors
-    /// Fails if a limit is out of range.
     pub fn check(self) -> Result<(), String> {
         if !(90..=3_660).contains(&self.days) {
             return Err("Days: the audit log retention must be 90 to 3660 days".to_owned());

@@ -35,14 +35,12 @@ pub enum ChangeAuthorRole {
 }
 
 /// The stack of an object with these labels; "" if it belongs to none.
-#[must_use]
 pub fn stack_of(labels: &Labels) -> &str {
     labels.get(STACK).map(String::as_str).unwrap_or_default()
 }
 
 /// Whether an object name belongs to a stack. `shop_web` belongs to `shop`, unless a stack with a longer name also
 /// matches as a prefix. Names that match no stack belong to the empty stack name.
-#[must_use]
 pub fn stack_owns_name<'a>(
     stack: &str,
     name: &str,
@@ -64,7 +62,6 @@ impl ServiceSpec {
 
     /// Lists the settings that give the service's containers access to their host or to the cluster's API, each with its
     /// field. Whoever can run a command in such a container has that access too.
-    #[must_use]
     pub fn host_access(&self) -> Vec<String> {
         let template = &self.task_template;
         // The paths in backup labels are opened by the node, and no container sees them.
@@ -98,7 +95,6 @@ impl ServiceSpec {
 
     /// Lists the settings of a service spec that require the admin role, each with the name of its API field. Ports that
     /// the service already published before this change are not listed.
-    #[must_use]
     pub fn beyond_deployers(&self, before: Option<&Self>) -> Vec<String> {
         let template = &self.task_template;
         let mut found = self.privileged_options();

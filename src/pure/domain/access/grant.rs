@@ -33,7 +33,6 @@ pub struct RoleGrant {
 
 impl RoleGrant {
     /// Creates a cluster-wide grant.
-    #[must_use]
     pub const fn of(role: AccessRole) -> Self {
         Self { role, stack: None, label: None, exec: false }
     }
@@ -82,9 +81,6 @@ impl RoleGrant {
 
 impl Account {
     /// Checks that the account has a permission for every object of a stack.
-    ///
-    /// # Errors
-    /// Returns the missing permission.
     pub fn may_in_stack(
         &self,
         permission: Permission,
@@ -95,9 +91,6 @@ impl Account {
 
     /// Checks that one of the account's grants allows `exec` in the containers of a service with these labels. If the
     /// labels are `None`, a grant for any scope is enough.
-    ///
-    /// # Errors
-    /// Returns the missing grant.
     pub fn may_exec(&self, labels: Option<&Labels>) -> Result<(), String> {
         let covers = |it: &&RoleGrant| labels.is_none() || it.allows(Permission::Deploy, labels);
         if self.is_admin() || self.grants.iter().filter(covers).any(|it| it.exec) {

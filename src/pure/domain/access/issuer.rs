@@ -25,9 +25,6 @@ pub struct DiscoveryDocument {
 
 impl DiscoveryDocument {
     /// Checks that the document describes the expected issuer and contains only secure URLs.
-    ///
-    /// # Errors
-    /// Returns a user-facing description of the problem.
     pub fn check(&self, issuer: &str) -> Result<(), String> {
         if self.issuer != issuer {
             return Err(format!(

@@ -85,9 +85,6 @@ impl JsonWebKey {
 }
 
 /// Parses an issuer's JSON Web Key Set. Keys for unsupported algorithms are skipped.
-///
-/// # Errors
-/// Fails if the set is malformed or contains no supported key.
 pub fn issuer_keys(text: &[u8]) -> Result<Vec<IssuerKey>, String> {
     #[derive(Deserialize)]
     struct KeySet {
@@ -130,16 +127,12 @@ pub struct JwtValidation<'a> {
 }
 
 /// Whether a bearer token is a JWT, as opposed to a token that this cluster issued.
-#[must_use]
 pub fn is_jwt(text: &str) -> bool {
     text.starts_with("ey") && text.split('.').count() == 3
 }
 
 impl<'a> Jwt<'a> {
     /// Parses a token without verifying it.
-    ///
-    /// # Errors
-    /// Fails if the token is malformed, too long, or requires an unsupported extension.
     pub fn read(text: &'a str) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct JwtHeader {
@@ -170,10 +163,8 @@ impl<'a> Jwt<'a> {
         Ok(Self { algorithm: header.alg, kid: header.kid, signed, signature, claims })
     }
 
-    /// Selects the key that must have signed the token, or `None` if the issuer has published no key with that ID.
-    ///
-    /// # Errors
-    /// Fails if the token's algorithm differs from the key's, or if a key ID is needed and missing.
+    /// Selects the key that must have signed the token, or `None` if the issuer has published no key with that ID. Fails if the
+    /// token's algorithm differs from the key's, or if a key ID is needed and missing.
     pub fn key<'k>(&self, keys: &'k [IssuerKey]) -> Result<Option<&'k SignatureKey>, String> {
         let found = match (&self.kid, keys) {
             (Some(kid), _) => keys.iter().find(|it| it.kid.as_ref() == Some(kid)),
@@ -189,7 +180,6 @@ impl<'a> Jwt<'a> {
     }
 
     /// The issuer that the token names.
-    #[must_use]
     pub fn issuer(&self) -> &str {
         self.text("iss")
     }
@@ -206,9 +196,6 @@ impl<'a> Jwt<'a> {
     }
 
     /// Validates the token's claims and returns its expiry time.
-    ///
-    /// # Errors
-    /// Returns a user-facing description of the invalid claim.
     pub fn check(&self, validation: &JwtValidation<'_>) -> Result<Timestamp, String> {
         let JwtValidation { issuer, audience, nonce, now } = *validation;
         if self.issuer() != issuer {

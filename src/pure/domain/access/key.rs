@@ -25,7 +25,6 @@ pub enum KeyKind {
 
 impl KeyKind {
     /// The kind's name.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Certificate => "certificate",
@@ -34,7 +33,6 @@ impl KeyKind {
     }
 
     /// The command that issues another key of this kind for an account.
-    #[must_use]
     pub fn renewal_command(self, account: &str) -> String {
         match self {
             Self::Certificate => format!("swarm user renew {account}"),
@@ -43,7 +41,6 @@ impl KeyKind {
     }
 
     /// The warning that a key of this kind expires soon, with the commands that replace it.
-    #[must_use]
     pub fn expiry_warning(self, account: &str, id: &str, until: &str) -> String {
         format!(
             "the {} {id} expires at {until}: replace it with `{}`, then run `swarm token rm {account} {id}`",
@@ -69,13 +66,11 @@ pub struct AccessKey {
 
 impl AccessKey {
     /// The short ID with which users refer to the key, for example to remove it.
-    #[must_use]
     pub fn id(&self) -> &str {
         self.digest.get(..12).unwrap_or(&self.digest)
     }
 
     /// Whether the key is still valid, but expires within 14 days.
-    #[must_use]
     pub fn expires_soon(&self, now: Timestamp) -> bool {
         now <= self.until && self.until.since(now) <= EXPIRY_WARNING_PERIOD
     }
@@ -87,9 +82,6 @@ impl AccessKey {
 
 impl AccessSpec {
     /// Finds the account that owns a key, and checks that the account is enabled and the key has not expired.
-    ///
-    /// # Errors
-    /// Returns the reason why authentication failed.
     pub fn recognise(
         &self,
         kind: KeyKind,
@@ -115,7 +107,6 @@ impl AccessSpec {
 
     /// Whether any account or identity provider needs the remote API. Suspended accounts and providers count too, so that
     /// their clients can connect and get an error that explains the suspension.
-    #[must_use]
     pub fn is_used(&self, now: Timestamp) -> bool {
         let can_come = |it: &Account| {
             (!it.disabled || it.suspended)
@@ -142,13 +133,11 @@ pub enum AuthenticationError {
          create NAME`)"
     )]
     Nobody,
-    /// The key belongs to no account.
     #[error(
         "no account has this {0}: it was removed or belongs to another swarm; run `swarm user \
          ls` on a manager to list the accounts"
     )]
     Unknown(&'static str),
-    /// The key has expired.
     #[error(
         "this {what} of {account} expired at {} (the manager's time is {}): {next}",
         until.brief(), now.brief()

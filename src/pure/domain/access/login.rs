@@ -17,7 +17,6 @@ pub trait EncryptedSessionState: Serialize + DeserializeOwned {
     }
 
     /// Deserializes the value from decrypted plaintext.
-    #[must_use]
     fn from_plaintext(plain: &[u8]) -> Option<Self> {
         serde_json::from_slice(plain).ok()
     }

@@ -135,7 +135,6 @@ pub enum Credential {
 }
 
 /// Whether a URL is acceptable for a provider: HTTPS, or HTTP on loopback, so that responses cannot be tampered with.
-#[must_use]
 pub fn is_secure_url(url: &str) -> bool {
     let local = ["http://127.0.0.1", "http://[::1]", "http://localhost"];
     let is_local = |it: &&str| {
@@ -238,9 +237,6 @@ impl ClaimGrant {
 
 impl IdentityProvider {
     /// Validates the provider's configuration.
-    ///
-    /// # Errors
-    /// Returns the invalid field and the reason.
     pub fn check(&self) -> Result<(), String> {
         check_name("name", &self.name)?;
         if !is_secure_url(&self.issuer) {
@@ -266,9 +262,6 @@ impl IdentityProvider {
     }
 
     /// Adds a grant, or replaces the one with the same claims, role and scope.
-    ///
-    /// # Errors
-    /// Fails if the grant is invalid or would match anyone, or if there are too many grants.
     pub fn grant(&mut self, grant: ClaimGrant) -> Result<(), String> {
         grant.check(&self.name)?;
         if let Entitlement::Role(role) = &grant.to {
@@ -288,10 +281,6 @@ impl IdentityProvider {
         Ok(())
     }
 
-    /// Revokes a grant.
-    ///
-    /// # Errors
-    /// Fails if the provider does not have the grant.
     pub fn revoke(&mut self, grant: &ClaimGrant) -> Result<(), String> {
         let before = self.grants.len();
         self.grants.retain(|it| !it.is_replaced_by(grant));
@@ -304,7 +293,6 @@ impl IdentityProvider {
     }
 
     /// Builds an identity from a token's claims, keeping only the claims that grants refer to.
-    #[must_use]
     pub fn login(&self, claims: &Map<String, Value>, until: Timestamp) -> FederatedIdentity {
         let asked = self.grants.iter().flat_map(|it| &it.claims);
         let found = asked.filter(|(name, value)| has_claim(claims, name, value));
@@ -322,7 +310,6 @@ impl IdentityProvider {
 
 impl FederatedIdentity {
     /// The display name of the identity.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -340,9 +327,6 @@ impl FederatedIdentity {
 
 impl AccessSpec {
     /// Finds a provider by name.
-    ///
-    /// # Errors
-    /// Fails if the provider does not exist.
     pub fn provider(&self, name: &str) -> Result<&IdentityProvider, String> {
         let found = self.providers.iter().find(|it| it.name == name);
         found.ok_or_else(|| {
@@ -351,19 +335,12 @@ impl AccessSpec {
     }
 
     /// Finds a provider by name, for modification.
-    ///
-    /// # Errors
-    /// Fails if the provider does not exist.
     pub fn provider_mut(&mut self, name: &str) -> Result<&mut IdentityProvider, String> {
         self.provider(name)?;
         let found = self.providers.iter_mut().find(|it| it.name == name);
         found.ok_or_else(|| name.to_owned())
     }
 
-    /// Adds a provider.
-    ///
-    /// # Errors
-    /// Fails if the provider is invalid, its name is in use, or there are too many providers.
     pub fn add_provider(&mut self, provider: IdentityProvider) -> Result<(), String> {
         provider.check()?;
         let name = &provider.name;
@@ -383,9 +360,6 @@ impl AccessSpec {
     }
 
     /// Removes an account and the provider grants that refer to it.
-    ///
-    /// # Errors
-    /// Fails if the account does not exist.
     pub fn remove(&mut self, name: &str) -> Result<(), String> {
         self.account(name)?;
         self.accounts.retain(|it| it.name != name);
@@ -395,9 +369,6 @@ impl AccessSpec {
     }
 
     /// Finds the provider that issued a token presented by a program.
-    ///
-    /// # Errors
-    /// Fails if no provider has the token's issuer.
     pub fn issuer(&self, token: &Jwt<'_>) -> Result<&IdentityProvider, String> {
         let issuer = token.issuer();
         let is_it = |it: &&IdentityProvider| it.issuer == issuer && !it.audience.is_empty();
@@ -413,9 +384,6 @@ impl AccessSpec {
     }
 
     /// Authenticates a credential and returns the caller's effective account.
-    ///
-    /// # Errors
-    /// Returns the reason why authentication failed.
     pub fn admit(
         &self,
         shown: &Credential,

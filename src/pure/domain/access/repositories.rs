@@ -6,9 +6,6 @@ use crate::cluster_image::ImageRepository;
 
 impl Account {
     /// Checks that the account has a permission for the images of a repository.
-    ///
-    /// # Errors
-    /// Names the repository and the missing grant.
     pub fn may_in_repository(
         &self,
         permission: Permission,

@@ -5,7 +5,6 @@ use super::{AccessSpec, Account, IdentityProvider};
 impl AccessSpec {
     /// Whether this configuration differs from `before` only by disabled accounts, and by removed accounts, grants, keys
     /// and identity providers.
-    #[must_use]
     pub fn only_revokes(&self, before: &Self) -> bool {
         let is_reduced_account =
             |new: &Account| before.account(&new.name).is_ok_and(|old| new.only_revokes(old));

@@ -10,12 +10,10 @@ const GROUPS: &str = "groups";
 const DEFAULT_SCOPES: [&str; 3] = ["email", "profile", GROUPS];
 /// The maximum number of a provider's scopes.
 const MAX_SCOPES: usize = 20;
-/// The maximum length of a scope.
 const MAX_SCOPE_LENGTH: usize = 100;
 
 impl IdentityProvider {
     /// The scopes that a login requests first: the configured ones, or else the default ones that the provider lists.
-    #[must_use]
     pub fn initial_scopes(&self, document: &DiscoveryDocument) -> Vec<String> {
         let is_listed = |scope: &&str| document.scopes_supported.iter().any(|it| it == *scope);
         let further: Vec<&str> = match self.scopes.as_slice() {
@@ -31,7 +29,6 @@ impl IdentityProvider {
     /// login cannot be retried. The retry is needed for Keycloak, which advertises the scopes of all its OAuth clients
     /// but refuses scopes that are not assigned to the dashboard's client. Scopes that an admin configured are never
     /// dropped.
-    #[must_use]
     pub fn fallback_scopes(&self, refused: &[String]) -> Option<Vec<String>> {
         if !self.scopes.is_empty() || refused.len() <= 1 {
             return None;

@@ -31,7 +31,6 @@ impl Account {
     /// Whether the account was suspended by a cluster restore or recovery and still waits for an admin's review. The
     /// `suspended` flag alone is not enough, because a manager of an older release leaves it set when it enables an
     /// account.
-    #[must_use]
     pub const fn is_suspended(&self) -> bool {
         self.disabled && self.suspended
     }

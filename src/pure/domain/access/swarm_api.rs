@@ -35,26 +35,22 @@ pub const SOCKET: &str = "/var/run/docker.sock";
 pub const ROLES: [AccessRole; 3] = [AccessRole::Viewer, AccessRole::Deployer, AccessRole::Operator];
 
 /// The path of the cluster API socket for a role, below the run directory of a node.
-#[must_use]
 pub fn socket(run_dir: &Path, role: AccessRole) -> PathBuf {
     run_dir.join("api").join(format!("{}.sock", role.as_str()))
 }
 
 /// The path of the socket that replaces the engine's in containers. It is not in the run directory, because it must exist when
 /// the engine restarts standalone containers at boot: the engine would create a directory in its place.
-#[must_use]
 pub fn node_socket(state_dir: &Path) -> PathBuf {
     state_dir.join(NODE_SOCKET)
 }
 
 /// Whether a path is that of [`node_socket`] on any node.
-#[must_use]
 pub fn is_node_socket(path: &str) -> bool {
     Path::new(path).ends_with(NODE_SOCKET)
 }
 
 /// Whether a path is Docker's default socket path, in any spelling that the engine reduces to it.
-#[must_use]
 pub fn is_socket(path: &str) -> bool {
     let mut parts = Vec::new();
     for part in path.split('/') {
@@ -69,13 +65,11 @@ pub fn is_socket(path: &str) -> bool {
 }
 
 /// Whether a mount binds the engine's socket, at any path in the container.
-#[must_use]
 pub fn binds_socket(mount: &Mount) -> bool {
     mount.kind == MountKind::Bind && is_socket(&mount.source)
 }
 
 /// Whether a host path is the socket of an engine or of the daemon, or a directory that contains one.
-#[must_use]
 pub fn exposes_socket(path: &str) -> bool {
     let sensitivity = normalise(path).map(|it| HostPathSensitivity::of(&it));
     matches!(sensitivity, Some(HostPathSensitivity::Socket | HostPathSensitivity::AboveSocket))
@@ -99,7 +93,6 @@ pub enum SocketAccess {
 
 impl SocketAccess {
     /// The access that the label `swarm.api` chooses, if there is such a label.
-    #[must_use]
     pub fn of(labels: &Labels) -> Option<Self> {
         labels.contains_key(LABEL_API).then(|| role_of(labels).map_or(Self::Engine, Self::Role))
     }
@@ -110,9 +103,6 @@ fn role_of(labels: &Labels) -> Option<AccessRole> {
 }
 
 /// Validates the `swarm.api` label of a service or the cluster.
-///
-/// # Errors
-/// Returns the allowed values.
 pub(crate) fn check_label(labels: &Labels) -> Result<(), String> {
     match labels.get(LABEL_API) {
         Some(text) if text != ENGINE && role_of(labels).is_none() => Err(format!(
@@ -124,13 +114,11 @@ pub(crate) fn check_label(labels: &Labels) -> Result<(), String> {
 
 impl ClusterSpec {
     /// Whether a mount of the engine's socket gets the API of its node.
-    #[must_use]
     pub fn mounts_node_socket(&self) -> bool {
         self.node_socket == Some(true) && !self.labels.contains_key(LABEL_API)
     }
 
     /// What a mount of the engine's socket gets in a service without the label `swarm.api`.
-    #[must_use]
     pub fn socket_access(&self) -> SocketAccess {
         let unlabelled =
             if self.mounts_node_socket() { SocketAccess::Node } else { SocketAccess::Engine };
@@ -151,31 +139,26 @@ impl ClusterSpec {
 #[doc(hidden)]
 impl ServiceSpec {
     /// Whether a container mounts the engine's socket, at any path, and no label says what it gets there.
-    #[must_use]
     pub fn accepts_node_socket(&self) -> bool {
         !self.labels.contains_key(LABEL_API) && self.mounts_socket()
     }
 
     /// Whether a container mounts the engine's socket, and gets the socket of the service's role there.
-    #[must_use]
     pub fn mounts_role_socket(&self) -> bool {
         self.api_role().is_some() && self.mounts_socket()
     }
 
     /// Whether a container mounts the engine's socket, at any path.
-    #[must_use]
     pub fn mounts_socket(&self) -> bool {
         self.task_template.containers().flat_map(|it| &it.mounts).any(binds_socket)
     }
 
     /// Whether one of the service's mounts gets the socket of its role, and so nothing of the host.
-    #[must_use]
     pub fn is_role_mount(&self, mount: &Mount) -> bool {
         binds_socket(mount) && self.api_role().is_some()
     }
 
     /// The first mounted host path with the socket of an engine or daemon that a role cannot replace, such as `/var/run`.
-    #[must_use]
     pub fn path_with_socket(&self) -> Option<&str> {
         let mounts = self.task_template.containers().flat_map(|it| &it.mounts);
         let mut paths = mounts.filter(|it| !binds_socket(it)).filter_map(|it| match it.kind {
@@ -198,15 +181,11 @@ impl ServiceSpec {
     }
 
     /// The role that the service's containers have at the swarm's API; `None` if they have no socket.
-    #[must_use]
     pub fn api_role(&self) -> Option<AccessRole> {
         role_of(&self.labels)
     }
 
     /// Validates the service's `swarm.api` label.
-    ///
-    /// # Errors
-    /// Fails if the value is invalid or another mount occupies the socket's path.
     pub(crate) fn check_api(&self) -> Result<(), String> {
         check_label(&self.labels)?;
         let mounts = &self.task_template.container_spec.mounts;

@@ -10,7 +10,6 @@ use crate::service::TaskTemplate;
 impl SpecPolicy {
     /// The devices that services may use. Policies of earlier releases do not list devices; if such a policy permits the
     /// whole disk and every capability, it effectively permits all devices.
-    #[must_use]
     pub fn permitted_devices(&self) -> Vec<String> {
         let has_disk = self.bind_mounts.iter().any(|entry| entry == "/");
         let has_capabilities = self.capabilities.iter().any(|entry| entry == "ALL");

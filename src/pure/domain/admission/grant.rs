@@ -153,9 +153,6 @@ impl fmt::Display for Grant {
 impl Grant {
     /// Parses a permission that is to be added to the service policy, and rejects capabilities that Linux does not have.
     /// Permissions that are to be removed skip this check, so that invalid entries can be removed.
-    ///
-    /// # Errors
-    /// Fails if the text is not a permission, or names a capability that Linux does not have.
     pub fn to_permit(text: &str) -> Result<Self, InvalidGrant> {
         let grant: Self = text.parse()?;
         let known = match &grant {
@@ -175,7 +172,6 @@ impl Grant {
 
     /// The text under which the service policy lists this permission, such as a path or a capability; `None` for boolean
     /// permissions.
-    #[must_use]
     pub fn entry(&self) -> Option<&str> {
         match self {
             Self::BindMount(entry)
@@ -209,9 +205,6 @@ impl SpecPolicy {
     }
 
     /// Removes a permission from the policy.
-    ///
-    /// # Errors
-    /// Fails if the policy has no such entry, even if another entry permits the same.
     pub fn deny(&mut self, grant: &Grant) -> Result<(), InvalidGrant> {
         match grant {
             Grant::Everything => *self = Self::nothing(),

@@ -8,7 +8,6 @@ use crate::ServiceSpec;
 impl SpecPolicy {
     /// Lists the permissions that the service policy lacks to accept the given services. Settings that no permission can
     /// allow are left out.
-    #[must_use]
     pub fn lacks<'a>(&self, specs: impl IntoIterator<Item = &'a ServiceSpec>) -> Vec<Grant> {
         let (mut policy, mut lacks) = (self.clone(), Vec::new());
         for spec in specs {

@@ -47,7 +47,6 @@ pub enum MountAccess {
 impl MountAccess {
     /// The access that a mount requests. `ReadOnlyNonRecursive` counts as write access, since file systems mounted below
     /// the path stay writable.
-    #[must_use]
     pub fn of(mount: &Mount) -> Self {
         let options = mount.extra.get("BindOptions");
         let partly = options.and_then(|it| it.get("ReadOnlyNonRecursive")?.as_bool());
@@ -83,7 +82,6 @@ pub enum HostPathSensitivity {
 
 impl HostPathSensitivity {
     /// Classifies a path in normal form (see [`normalise`]).
-    #[must_use]
     pub fn of(path: &str) -> Self {
         let at_or_below = |directory: &str| is_at_or_below(path, directory);
         let above = |directory: &str| is_at_or_below(directory, path);
@@ -101,7 +99,6 @@ impl HostPathSensitivity {
     }
 
     /// Classifies how sensitive a mount's source path is as written in the service spec, before template expansion.
-    #[must_use]
     pub fn as_written(source: &str) -> Self {
         let path = mask_templates(source).and_then(|text| normalise(&text));
         // A source that cannot be checked counts as the whole disk.
@@ -111,7 +108,6 @@ impl HostPathSensitivity {
     /// Whether the path that a mount actually resolves to (`real`) is more sensitive than the path that the policy
     /// checked (`self`). That is so if an ordinary path resolves to any sensitive one, or if a system directory resolves to a
     /// protected socket or to a parent directory of such a socket.
-    #[must_use]
     pub const fn is_exceeded_by(self, real: Self) -> bool {
         match (self, real) {
             (Self::Other, Self::Other) => false,
@@ -123,7 +119,6 @@ impl HostPathSensitivity {
 
 /// The normal form of a path: absolute, without empty parts and `.`, and with `/run` for
 /// `/var/run`. `None` if the path is relative or has `..` or control characters.
-#[must_use]
 pub fn normalise(path: &str) -> Option<String> {
     let rest = path.strip_prefix('/')?;
     let parts: Vec<&str> = rest.split('/').filter(|part| !matches!(*part, "" | ".")).collect();

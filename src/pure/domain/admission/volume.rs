@@ -42,7 +42,6 @@ pub fn volume_path<'a>(driver: &str, option: impl Fn(&str) -> Option<&'a str>) -
 }
 
 /// The host path that a mount's volume options expose, before template expansion.
-#[must_use]
 pub fn mounted_path(mount: &Mount) -> Option<&str> {
     let driver = mount.extra.get("VolumeOptions")?.get("DriverConfig")?;
     let name = driver.get("Name").and_then(Value::as_str).unwrap_or_default();

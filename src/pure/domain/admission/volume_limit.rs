@@ -36,9 +36,6 @@ pub enum VolumeHostPathLimit {
 
 impl VolumeHostPathLimit {
     /// Checks that a volume may expose a host path.
-    ///
-    /// # Errors
-    /// Returns the reason and the next step, as text for users.
     pub fn check(&self, path: &str, access: MountAccess) -> Result<(), String> {
         let Self::Policy { bind_mounts, docker_socket } = self else {
             return Err(format!(
@@ -83,7 +80,6 @@ impl VolumeHostPathLimit {
 /// A volume that the previous version (`before`) already mounts keeps its limit. The service thus keeps working, and an
 /// admin's unrelated update does not widen a mount that a deployer added. During a rollback, `new` already carries the
 /// limits of the version that is restored.
-#[must_use]
 pub fn volume_limits(
     new: &SpecVersion,
     before: Option<&SpecVersion>,

@@ -35,9 +35,6 @@ pub enum NewestBackupSelectionError {
 
 /// Chooses the backup to restore among the backups of one volume. `other_slots` identifies the data that the volumes of
 /// the service's other replicas hold now.
-///
-/// # Errors
-/// Fails if there is no backup, or if the user has to choose.
 pub fn backup_to_restore(
     backups: &[BackupName],
     kind: BackupKind,
@@ -94,7 +91,6 @@ fn candidates(backups: &[BackupName]) -> Vec<BackupName> {
 impl BackupSelectionError {
     /// Formats the error, with a restore command for each candidate. `target` is the volume as the user named it, and
     /// `flags` returns the command's trailing flags for a backup kind.
-    #[must_use]
     pub fn message(
         &self,
         target: &str,

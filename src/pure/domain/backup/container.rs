@@ -70,9 +70,6 @@ struct VolumeMount<'a> {
 
 /// Lists the containers of the selected service in which a backup command can run, one per task. The list is empty if
 /// none of the tasks mounts the volume.
-///
-/// # Errors
-/// Fails, with advice, if the choice matches no service or several.
 pub fn command_containers<'a>(
     volume: &str,
     tasks: impl IntoIterator<Item = (&'a Task, &'a ServiceSpec)>,

@@ -10,7 +10,6 @@ use crate::volume::mount::VolumeAffinity;
 use crate::{Labels, ServiceSpec};
 
 /// Returns `spec` with the backup labels that its volumes have in `current`; `None` if it has them already.
-#[must_use]
 pub fn with_backup_labels_of(spec: &ServiceSpec, current: &ServiceSpec) -> Option<ServiceSpec> {
     let mut updated: Option<ServiceSpec> = None;
     let pairs = spec.task_template.containers().zip(current.task_template.containers());
@@ -56,14 +55,12 @@ fn relabelled(mount: &Mount, wanted: &[Mount]) -> Option<Mount> {
 }
 
 /// Returns the backup labels of a mounted volume.
-#[must_use]
 pub fn backup_labels_of(mount: &Mount) -> Labels {
     let backup = labels(mount).filter(|(key, _)| key.starts_with(BACKUP_PREFIX));
     backup.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
 }
 
 /// Parses the backup labels of a volume that need not be mounted.
-#[must_use]
 pub fn plan_from(labels: &Labels) -> Option<BackupPlan> {
     let mut mount = Mount { kind: MountKind::Volume, ..Mount::default() };
     mount.extra.insert("VolumeOptions".to_owned(), json!({"Labels": labels}));

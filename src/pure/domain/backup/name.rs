@@ -53,13 +53,11 @@ pub enum BackupKind {
 
 impl BackupKind {
     /// The kind of a backup by the suffix of its name or path.
-    #[must_use]
     pub fn of_file(file: &str) -> Option<Self> {
         [Self::Files, Self::Dump].into_iter().find(|kind| file.ends_with(kind.suffix()))
     }
 
     /// The name of the kind, as shown in listings.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Files => "files",
@@ -76,7 +74,6 @@ impl BackupKind {
 }
 
 impl BackupName {
-    #[must_use]
     pub fn new(
         volume: &str,
         time: Timestamp,
@@ -93,7 +90,6 @@ impl BackupName {
     }
 
     /// Parses a file name; `None` if it is not that of a verified backup of this volume.
-    #[must_use]
     pub fn parse(volume: &str, file: &str) -> Option<Self> {
         let kind = BackupKind::of_file(file)?;
         let rest = file.strip_suffix(kind.suffix())?.strip_prefix(volume)?.strip_prefix('-')?;
@@ -110,7 +106,6 @@ impl BackupName {
     }
 
     /// Returns the volume of a backup's file name; `None` if it is not the name of a verified backup.
-    #[must_use]
     pub fn volume_of(file: &str) -> Option<&str> {
         let mut prefixes = file.match_indices('-').map(|(end, _)| &file[..end]);
         prefixes.find(|volume| Self::parse(volume, file).is_some())
@@ -118,7 +113,6 @@ impl BackupName {
 
     /// Whether two backups are known to come from the same volume data, as opposed to unrelated volumes with the same
     /// name. Backups whose names carry no data ID are compared by the node that made them.
-    #[must_use]
     pub fn has_same_data(&self, other: &Self) -> bool {
         self.volume == other.volume
             && self.data_set == other.data_set
@@ -162,7 +156,6 @@ fn parse_time(text: &str) -> Option<Timestamp> {
 
 /// Returns the name of the volume from which a snapshot was made, given the snapshot's default name `VOLUME-TIME`. Also
 /// accepts `VOLUME-before-TIME`, the volume in which a restore keeps the previous data.
-#[must_use]
 pub fn original_of_snapshot(name: &str) -> Option<&str> {
     let (rest, time) = name.split_at_checked(name.len().checked_sub(TIME_LENGTH)?)?;
     parse_time(time)?;

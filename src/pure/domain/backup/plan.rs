@@ -11,7 +11,6 @@ use crate::service::time_zone::TimeZoneDatabase;
 use crate::text::duration::DurationSyntax;
 use crate::{ServiceSpec, Timestamp};
 
-/// The prefix of the backup labels.
 const LABEL: &str = crate::labels::BACKUP_PREFIX;
 /// The label that names the secret with the object store's credentials.
 pub(crate) const BACKUP_CREDENTIALS: &str = crate::labels::BACKUP_CREDENTIALS;
@@ -55,13 +54,11 @@ pub struct BackupPlan {
 
 impl BackupPlan {
     /// Parses the backup plan in the labels of a mounted volume, if the labels include a backup schedule.
-    #[must_use]
     pub fn of(mount: &Mount) -> Option<Self> {
         Self::from_labels(mount).filter(|plan| !plan.schedule.is_empty())
     }
 
     /// Parses the backup labels of a mounted volume, whether or not they include a schedule.
-    #[must_use]
     pub fn from_labels(mount: &Mount) -> Option<Self> {
         let labels = mount.extra.get("VolumeOptions")?.get("Labels")?.as_object()?;
         let text = |name: &str| {
@@ -93,21 +90,16 @@ impl BackupPlan {
     }
 
     /// The preset that makes the dumps, if the labels name one.
-    #[must_use]
     pub fn preset(&self) -> Option<DatabasePreset> {
         DatabasePreset::named(&self.dump)
     }
 
     /// Whether the volume's dumps get automatic [restore tests](super::restore_test).
-    #[must_use]
     pub fn tests_restores(&self) -> bool {
         self.verify != "false"
     }
 
     /// Parses the schedule in its time zone.
-    ///
-    /// # Errors
-    /// Fails if the schedule or time zone is invalid.
     pub fn recurrence(&self) -> Result<CronSchedule, String> {
         let zone = if self.timezone.is_empty() { "UTC" } else { &self.timezone };
         let times = CronSchedule::new(&self.schedule, zone);
@@ -116,9 +108,6 @@ impl BackupPlan {
 
     /// The latest scheduled time at or before `now`. If `zones` lacks the plan's time zone, the schedule is read in UTC: a
     /// backup at another hour is better than none.
-    ///
-    /// # Errors
-    /// Fails if the schedule or time zone is invalid.
     pub fn last_scheduled(
         &self,
         now: Timestamp,
@@ -132,9 +121,6 @@ impl BackupPlan {
     }
 
     /// The timeout of each command in seconds; 0 if the labels set none.
-    ///
-    /// # Errors
-    /// Fails if the timeout label is invalid.
     pub fn timeout_seconds(&self) -> Result<u64, String> {
         if self.timeout.is_empty() {
             return Ok(0);
@@ -143,9 +129,6 @@ impl BackupPlan {
     }
 
     /// Validates the settings that do not depend on the node. Most of them count only in a schedule.
-    ///
-    /// # Errors
-    /// Returns the invalid label and the reason.
     pub fn check(&self) -> Result<(), String> {
         if !["", "true", "false"].contains(&self.verify.as_str()) {
             return Err(format!("{LABEL}verify: {:?}: expected true or false", self.verify));
@@ -172,7 +155,6 @@ impl BackupPlan {
 
     /// Returns the scheduled time of a backup that is overdue, if any. `last` is the time of the last backup, and `used`
     /// is the time since which the volume has been in use.
-    #[must_use]
     pub fn overdue(
         &self,
         last: Timestamp,
@@ -187,9 +169,6 @@ impl BackupPlan {
 }
 
 /// Parses the timeout of a dump or a hook.
-///
-/// # Errors
-/// Fails unless the text is a duration from 1s to 720h.
 pub fn timeout_seconds(text: &str) -> Result<u64, String> {
     let seconds = DurationSyntax::Extended.parse_millis(text).map(|millis| millis.div_ceil(1000));
     let seconds = seconds.filter(|seconds| (1..=MAX_COMMAND_TIMEOUT.as_secs()).contains(seconds));
@@ -197,7 +176,6 @@ pub fn timeout_seconds(text: &str) -> Result<u64, String> {
 }
 
 /// Whether a backup destination is in an object store instead of a directory on the node.
-#[must_use]
 pub fn is_bucket(destination: &str) -> bool {
     destination.starts_with(S3_URL_PREFIX)
 }

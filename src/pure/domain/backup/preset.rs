@@ -15,7 +15,6 @@ pub enum DatabasePreset {
 
 impl DatabasePreset {
     /// Parses the value of `swarm.backup.dump` or `--dump`; `None` for a user's own command.
-    #[must_use]
     pub fn named(dump: &str) -> Option<Self> {
         match dump.trim() {
             "postgres" => Some(Self::Postgres),
@@ -26,7 +25,6 @@ impl DatabasePreset {
     }
 
     /// Returns the database that a well-known image runs, from any registry.
-    #[must_use]
     pub fn of_image(image: &str) -> Option<Self> {
         match ImageReference::parse(image).name {
             "postgis" | "pgvector" | "timescaledb" => Some(Self::Postgres),
@@ -35,7 +33,6 @@ impl DatabasePreset {
     }
 
     /// The preset's name in labels and messages.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Postgres => "postgres",
@@ -46,7 +43,6 @@ impl DatabasePreset {
 }
 
 /// Whether a dump setting is a shell command that a user has written, which amounts to `exec` in the container.
-#[must_use]
 pub fn is_own_command(dump: &str) -> bool {
     !dump.is_empty() && DatabasePreset::named(dump).is_none()
 }

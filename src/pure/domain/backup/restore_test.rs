@@ -17,7 +17,6 @@ use crate::volume::short_duration;
 /// backup nor daylight saving time makes a schedule skip its turn.
 const INTERVAL: Duration = Duration::from_secs((7 * 24 - 2) * 3600);
 
-/// The result of one restore test.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RestoreTest {
@@ -75,13 +74,11 @@ pub struct RestoreTestStatus {
 }
 
 impl RestoreTestStatus {
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// Returns the error of the newest tested backup, if that has failed.
-    #[must_use]
     pub fn failure(&self) -> Option<&str> {
         let failed = self.result.as_ref().filter(|it| it.outcome == RestoreTestOutcome::Failed);
         failed.map(|it| it.details.as_str())
@@ -99,7 +96,6 @@ pub enum DumpLoader {
 
 impl DumpLoader {
     /// Returns what tests the output of a dump setting, given the labels of all mounts of the volume; `None` if no test applies.
-    #[must_use]
     pub fn for_test(dump: &str, plans: &[BackupPlan]) -> Option<Self> {
         if dump.is_empty() || !plans.iter().all(BackupPlan::tests_restores) {
             return None;
@@ -137,7 +133,6 @@ pub struct RestoreTestHistory {
 
 impl RestoreTestHistory {
     /// Whether a new backup is tested: unless one has passed under the same conditions within a week.
-    #[must_use]
     pub fn is_due(&self, backup: &BackupName, conditions: &RestoreTestConditions) -> bool {
         // A later date is from a wrong clock.
         let is_recent =
@@ -171,7 +166,6 @@ impl RestoreTestHistory {
 
 /// Whether a backup to which no test applies makes the volume's earlier results obsolete. One made by hand does not, if it
 /// differs from the scheduled ones.
-#[must_use]
 pub fn ends_tests(dump: &str, plans: &[BackupPlan]) -> bool {
     let mut schedules = plans.iter().filter(|it| !it.schedule.is_empty()).peekable();
     match schedules.peek() {
@@ -182,7 +176,6 @@ pub fn ends_tests(dump: &str, plans: &[BackupPlan]) -> bool {
 
 /// Returns the backup that the retention must spare when `made` is stored: the newest that has passed, among those of the same
 /// data and those that would expire.
-#[must_use]
 pub fn last_passed<'a>(
     made: &BackupName,
     expired: &[BackupName],

@@ -72,16 +72,12 @@ pub struct ScheduledRetention {
 
 impl ScheduledRetention {
     /// Returns the retention in a volume's labels. A schedule without a policy keeps all backups.
-    #[must_use]
     pub fn of(plan: BackupPlan) -> Option<Self> {
         let BackupPlan { keep, schedule, .. } = plan;
         (!keep.is_empty() || !schedule.is_empty()).then_some(Self { keep, schedule })
     }
 
     /// Checks that `other` keeps backups at least as long as this retention.
-    ///
-    /// # Errors
-    /// Says what `other` must change.
     pub fn check_not_shortened_by(&self, other: &Self) -> Result<(), String> {
         let (own, new): (RetentionPolicy, RetentionPolicy) =
             (self.keep.parse().unwrap_or_default(), other.keep.parse()?);
@@ -117,7 +113,6 @@ impl ScheduledRetention {
 /// Lists the backups that expire now that the new backup `made` is stored. The retention policy counts file backups and
 /// dumps separately, and also the backups of unrelated volumes that share a name. The new backup never expires. Those with
 /// a later date, from a wrong clock, neither expire nor count.
-#[must_use]
 pub fn expired_backups(
     made: &BackupName,
     stored: &[BackupName],
@@ -151,7 +146,6 @@ pub fn expired_backups(
 
 /// Like [`expired_backups`], but the `extras` among the stored backups displace only each other. Otherwise a deployer could
 /// remove the backups that an admin keeps by making enough new ones.
-#[must_use]
 pub fn expired_beside_extras(
     made: &BackupName,
     stored: &[BackupName],

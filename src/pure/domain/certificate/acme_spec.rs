@@ -55,13 +55,11 @@ pub struct AcmeSpec {
 }
 
 impl AcmeSpec {
-    /// Let's Encrypt's directory.
     pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
     /// The directory of Let's Encrypt's staging environment, whose certificates browsers do not trust.
     pub const STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
 
     /// The CA's ACME directory URL.
-    #[must_use]
     pub fn directory(&self) -> &str {
         if self.server.is_empty() { Self::LETS_ENCRYPT } else { &self.server }
     }
@@ -84,9 +82,6 @@ impl AcmeSpec {
     }
 
     /// Validates the settings.
-    ///
-    /// # Errors
-    /// Returns the invalid field and the reason.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         let server = &self.server;
         let host = server.strip_prefix("https://").map(host_of);
@@ -120,14 +115,12 @@ impl AcmeSpec {
     }
 
     /// The program that creates DNS-01 records, if one is configured.
-    #[must_use]
     pub fn dns_program(&self) -> Option<&str> {
         let is_path = self.dns.starts_with('/') && !self.dns.ends_with('/');
         Some(self.dns.as_str()).filter(|it| is_path && !it.contains(char::is_control))
     }
 
     /// The host and port of the name server for dynamic updates, if one is configured.
-    #[must_use]
     pub fn dns_server(&self) -> Option<(&str, u16)> {
         name_server(&self.dns)
     }
@@ -142,14 +135,12 @@ impl AcmeSpec {
 
     /// A summary of the DNS provider and external account binding settings. A failed ACME order is retried immediately
     /// when the summary changes.
-    #[must_use]
     pub fn way(&self) -> String {
         let all = [&self.dns, &self.dns_secret, &self.eab_kid, &self.eab_secret];
         all.map(String::as_str).join(" ").trim_end().to_owned()
     }
 
     /// The reason why no certificate can be ordered for a name, or `None` if one can.
-    #[must_use]
     pub fn refusal(&self, name: &str) -> Option<String> {
         let own =
             "supply your own certificate (swarm secret create -l swarm.certificate=own NAME FILE)";
@@ -193,9 +184,6 @@ pub enum AcmeSecretKind {
 
 impl AcmeSecretKind {
     /// Validates a secret's content.
-    ///
-    /// # Errors
-    /// Returns the problem, without quoting the content.
     pub fn check(self, data: &[u8]) -> Result<(), String> {
         match self {
             Self::UpdateKey => TsigKey::read(data).map(|_| ()),
@@ -206,9 +194,6 @@ impl AcmeSecretKind {
 }
 
 /// Parses environment variables, one per line. Comments, empty lines and `export` prefixes are allowed.
-///
-/// # Errors
-/// Returns the number of the first invalid line.
 pub fn parse_env_vars(data: &[u8]) -> Result<Vec<(String, String)>, String> {
     let text = std::str::from_utf8(data).map_err(|_| "it is not UTF-8 text".to_owned())?;
     let is_said = |line: &(usize, &str)| !(line.1.is_empty() || line.1.starts_with('#'));
@@ -227,9 +212,6 @@ pub fn parse_env_vars(data: &[u8]) -> Result<Vec<(String, String)>, String> {
 }
 
 /// Parses the HMAC key for external account binding.
-///
-/// # Errors
-/// Fails if the data is not a key in Base64.
 pub fn parse_eab_key(data: &[u8]) -> Result<Vec<u8>, String> {
     let text = String::from_utf8_lossy(data).trim().replace('+', "-").replace('/', "_");
     let key = base64::decode_url(text.trim_end_matches('=')).filter(|key| !key.is_empty());
@@ -261,7 +243,6 @@ fn host_of(rest: &str) -> &str {
 }
 
 /// Whether a name is only meaningful inside a private network.
-#[must_use]
 pub fn is_private_host_name(name: &str) -> bool {
     let is_address = name.parse::<std::net::IpAddr>().is_ok();
     is_address

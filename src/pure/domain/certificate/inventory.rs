@@ -45,7 +45,6 @@ pub struct AcmeOrderRecord {
 
 impl AcmeOrderRecord {
     /// Reads the order from a secret; `None` if the secret holds no order.
-    #[must_use]
     pub fn of(secret: &Secret) -> Option<Self> {
         if StoredAcmeRecordKind::of(secret) != Some(StoredAcmeRecordKind::Order) {
             return None;
@@ -64,7 +63,6 @@ impl AcmeOrderRecord {
     }
 
     /// When the order is next attempted: immediately, unless it has failed.
-    #[must_use]
     pub fn next_try(&self) -> Timestamp {
         if self.error.is_none() {
             return Timestamp::default();
@@ -143,7 +141,6 @@ pub struct CertificateInventory {
 impl CertificateInventory {
     /// Builds the inventory from a cluster's secrets. `obstacle` is the reason why HTTP-01 challenges cannot succeed,
     /// such as a service that publishes port 80.
-    #[must_use]
     pub fn read<'a>(
         acme: AcmeSpec,
         obstacle: Option<String>,
@@ -173,13 +170,11 @@ impl CertificateInventory {
     }
 
     /// Finds the ACME order for exactly these domain names, which must be sorted.
-    #[must_use]
     pub fn order(&self, names: &[String]) -> Option<&AcmeOrderRecord> {
         self.orders.iter().find(|it| it.names == names && it.server == self.acme.directory())
     }
 
     /// Plans the next step for the host names that routes need. `wanted` has one list per route.
-    #[must_use]
     pub fn plan(&self, wanted: &[Vec<String>], now: Timestamp) -> NextAcmeStep {
         let sets = self.name_groups(wanted, now);
         let mut again = Vec::new();
@@ -207,7 +202,6 @@ impl CertificateInventory {
     }
 
     /// The certificate status of a route's host names.
-    #[must_use]
     pub fn state(&self, names: &[String], now: Timestamp) -> CertificateState {
         let each: Vec<_> = names.iter().map(|name| self.state_of(name, now)).collect();
         let until = each.iter().map(|(until, _)| *until).min().flatten();
@@ -217,7 +211,6 @@ impl CertificateInventory {
     }
 
     /// When the last of the certificates for a host name expires or has expired; `None` if there is none.
-    #[must_use]
     pub fn last_expiry(&self, name: &str) -> Option<Timestamp> {
         self.sites.iter().filter(|site| site.covers(name)).map(|site| site.until).max()
     }

@@ -27,7 +27,6 @@ pub struct ProxyCertificateInfo {
 
 impl ProxyCertificateInfo {
     /// Reads the certificate in a secret; `None` if the secret is not labelled as a certificate or cannot be parsed.
-    #[must_use]
     pub fn of(secret: &Secret) -> Option<Self> {
         let value = secret.spec.labels.get(CERTIFICATE)?;
         let (names, from, until) = read(secret.data.expose()).ok()?;
@@ -42,7 +41,6 @@ impl ProxyCertificateInfo {
     }
 
     /// Whether the certificate covers a host name. A wildcard matches exactly one label.
-    #[must_use]
     pub fn covers(&self, name: &str) -> bool {
         let parent = name.split_once('.').map(|(_, parent)| parent);
         let fits =
@@ -51,29 +49,23 @@ impl ProxyCertificateInfo {
     }
 
     /// Whether the certificate is valid at the given time.
-    #[must_use]
     pub fn is_valid(&self, now: Timestamp) -> bool {
         self.from <= now && now < self.until
     }
 
     /// The start of the certificate's last day, or of the last tenth of its lifetime if that is shorter.
-    #[must_use]
     pub fn last_day(&self) -> Timestamp {
         let left = (self.until.since(self.from) / 10).min(Duration::from_secs(24 * 3600));
         Timestamp::default().after(self.until.since(Timestamp::default()).saturating_sub(left))
     }
 
     /// The time at which a third of the certificate's lifetime is left.
-    #[must_use]
     pub fn last_third(&self) -> Timestamp {
         self.from.after(self.until.since(self.from) / 3 * 2)
     }
 }
 
 /// Checks that PEM text holds a certificate chain and a private key. Returns the certificate's names and expiry time.
-///
-/// # Errors
-/// Returns what is missing or malformed.
 pub fn check_pem(text: &[u8]) -> Result<(Vec<String>, Timestamp), String> {
     let mut blocks = Pem::iter_from_buffer(text).filter_map(Result::ok);
     if !blocks.any(|block| block.label.ends_with("PRIVATE KEY")) {
@@ -125,9 +117,6 @@ fn host(name: &GeneralName<'_>) -> Option<String> {
 }
 
 /// Checks that a text consists of certificates in PEM, as a bundle of trusted roots does.
-///
-/// # Errors
-/// Fails if the text has no certificate, or another block such as a private key.
 pub(crate) fn check_ca_bundle(text: &str) -> Result<(), &'static str> {
     let mut blocks = Pem::iter_from_buffer(text.as_bytes()).peekable();
     let has_blocks = blocks.peek().is_some();

@@ -22,9 +22,6 @@ pub struct TsigKey {
 impl TsigKey {
     /// Reads a key: a `key` clause of BIND as `tsig-keygen` prints it, that of Knot as `keymgr -t` prints it, or
     /// `[ALGORITHM:]NAME:SECRET` as for `nsupdate -y`.
-    ///
-    /// # Errors
-    /// Returns the problem, without quoting the key.
     pub fn read(text: &[u8]) -> Result<Self, String> {
         let text = std::str::from_utf8(text).map_err(|_| "it is not UTF-8 text".to_owned())?;
         let lines = text.lines().filter(|line| !line.trim_start().starts_with(['#', '/']));

@@ -75,7 +75,6 @@ pub enum WebhookFailurePolicy {
 
 impl AdmissionWebhookKind {
     /// Returns the word for the kind of webhook in the API and on the command line.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Validating => "validating",
@@ -86,7 +85,6 @@ impl AdmissionWebhookKind {
 
 impl WebhookFailurePolicy {
     /// Returns the word for the failure policy in the API and on the command line.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Fail => "fail",
@@ -168,9 +166,6 @@ fn check_url(url: &str) -> Result<(), &'static str> {
 
 /// Checks that a mutating webhook has kept the identity of a service, and the fields in which the cluster and its clients
 /// keep their records.
-///
-/// # Errors
-/// Names the first field that the webhook must not change.
 pub fn check_mutation(sent: &ServiceSpec, returned: &ServiceSpec) -> Result<(), String> {
     let fields = [
         ("the name", sent.name == returned.name),
@@ -189,9 +184,6 @@ pub fn check_mutation(sent: &ServiceSpec, returned: &ServiceSpec) -> Result<(), 
 
 impl ClusterSpec {
     /// Adds an admission webhook, or replaces the one with the same name. The webhooks stay sorted by name.
-    ///
-    /// # Errors
-    /// Names the invalid setting, or the limit on the number of webhooks.
     pub fn set_admission_webhook(&mut self, webhook: AdmissionWebhook) -> Result<(), String> {
         webhook.check()?;
         let all = &mut self.admission_webhooks;

@@ -82,7 +82,6 @@ pub enum AlertSubject {
 
 impl AlertSubject {
     /// The lowercase name of the object kind.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Node => "node",
@@ -135,25 +134,21 @@ impl Alert {
     pub const PROBLEM_LASTING: Nanos = Nanos::from_secs(30);
 
     /// Whether the alert has a threshold, or watches health.
-    #[must_use]
     pub const fn has_condition(&self) -> bool {
         self.cpu.is_some() || self.memory.is_some() || self.disk.is_some() || self.unhealthy
     }
 
     /// The time for which the alert waits unless a user sets one.
-    #[must_use]
     pub const fn default_lasting(&self) -> Nanos {
         if self.has_condition() { Self::LASTING } else { Self::PROBLEM_LASTING }
     }
 
     /// Whether the alert reports every problem and failed deployment.
-    #[must_use]
     pub const fn reports_incidents(&self) -> bool {
         !self.has_condition() && !self.webhook.is_empty()
     }
 
     /// One of the alert's addresses, if it has it.
-    #[must_use]
     pub fn address(&self, channel: AlertChannel) -> Option<&str> {
         let address = match channel {
             AlertChannel::Messages => &self.webhook,
@@ -163,7 +158,6 @@ impl Alert {
     }
 
     /// The alerts that every cluster has. Users replace one by setting an alert of the same name.
-    #[must_use]
     pub fn defaults() -> [Self; 2] {
         let about =
             |name: &str| Self { name: name.to_owned(), lasting: Self::LASTING, ..Self::default() };
@@ -171,22 +165,17 @@ impl Alert {
     }
 
     /// Whether the alert watches nodes.
-    #[must_use]
     pub const fn has_nodes(&self) -> bool {
         self.service.is_empty()
     }
 
     /// Whether the alert rule applies to services. A rule that names no node or service checks only the health of
     /// services, not their resource usage, since each service may use as much as its own limits allow.
-    #[must_use]
     pub const fn has_services(&self) -> bool {
         !self.service.is_empty() || self.node.is_empty() && self.unhealthy
     }
 
     /// Validates the alert rule.
-    ///
-    /// # Errors
-    /// Returns the problem and how to correct it.
     pub fn check(&self) -> Result<(), String> {
         let name = &self.name;
         let is_plain = |text: &str| !text.chars().any(|it| it.is_control() || it.is_whitespace());
@@ -216,9 +205,6 @@ impl Alert {
     }
 
     /// Validates an alert that is being set. Unlike stored ones, its addresses must have all that their formats need.
-    ///
-    /// # Errors
-    /// Returns the problem and how to correct it.
     pub fn check_new(&self) -> Result<(), String> {
         self.check()?;
         self.check_addresses(AlertAddress::check_complete)
@@ -268,9 +254,6 @@ impl Alert {
     }
 
     /// Checks that the alert rule can be applied to a service.
-    ///
-    /// # Errors
-    /// Returns the problem and how to correct it.
     pub fn check_service(&self, spec: &ServiceSpec) -> Result<(), String> {
         if self.memory.is_some() && crate::service::autoscale::memory_basis(spec).is_none() {
             return Err(format!(
@@ -285,7 +268,6 @@ impl Alert {
 
 impl ClusterSpec {
     /// The alert that a user has set under a name.
-    #[must_use]
     pub fn alert_named(&self, name: &str) -> Option<&Alert> {
         self.alerts.iter().flatten().find(|alert| alert.name == name)
     }
@@ -313,7 +295,6 @@ impl ClusterSpec {
     }
 
     /// All alerts, including the default ones.
-    #[must_use]
     pub fn all_alerts(&self) -> Vec<Alert> {
         let own = self.alerts.iter().flatten();
         let is_replaced = |default: &Alert| own.clone().any(|alert| alert.name == default.name);
@@ -324,9 +305,6 @@ impl ClusterSpec {
     }
 
     /// Validates all alert rules.
-    ///
-    /// # Errors
-    /// Returns the problem with the first invalid rule.
     pub(crate) fn check_alerts(&self) -> Result<(), String> {
         let alerts = self.alerts.as_deref().unwrap_or_default();
         if alerts.len() > MAX_ALERTS {

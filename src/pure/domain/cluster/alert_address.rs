@@ -98,9 +98,6 @@ impl fmt::Debug for AlertAddress {
 
 impl AlertAddress {
     /// Parses an address. It accepts every webhook URL that earlier releases have stored.
-    ///
-    /// # Errors
-    /// Returns the problem and how to correct it.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         const MALFORMED: &str = "expected a URL such as https://example.com/alerts, with special characters percent-encoded";
         const SCHEMES: &str = "it must begin with http://, https://, smtp:// or smtps://, or with a format \
@@ -148,9 +145,6 @@ impl AlertAddress {
     }
 
     /// Checks that the address has all that its format needs.
-    ///
-    /// # Errors
-    /// Returns the problem and how to correct it.
     pub fn check_complete(&self) -> Result<(), &'static str> {
         if self.uri.authority().is_some_and(|it| it.port().is_none() && it.as_str() != it.host()) {
             return Err(
@@ -193,32 +187,27 @@ impl AlertAddress {
     }
 
     /// The decoded value of a query parameter, unless it is empty.
-    #[must_use]
     pub fn parameter(&self, name: &str) -> Option<String> {
         query(&self.uri).find(|it| it.0 == name && !it.1.is_empty()).map(|it| decode(it.1))
     }
 
     /// The host, without the brackets of an IPv6 address.
-    #[must_use]
     pub fn host(&self) -> &str {
         self.uri.host().unwrap_or_default().trim_matches(['[', ']'])
     }
 
     /// The sender of mail; by default, the user name.
-    #[must_use]
     pub fn sender(&self) -> String {
         self.parameter("from").or_else(|| Some(self.login.as_ref()?.0.clone())).unwrap_or_default()
     }
 
     /// The recipients of mail.
-    #[must_use]
     pub fn recipients(&self) -> Vec<String> {
         let lists = query(&self.uri).filter(|it| it.0 == "to").map(|it| decode(it.1));
         lists.flat_map(|list| Vec::from_iter(list.split(',').map(str::to_owned))).collect()
     }
 
     /// Removes the parts of this address from an error, which may quote a server's response.
-    #[must_use]
     pub fn redact(&self, error: &str) -> String {
         let raw = self.uri.path().split(['/', ':']).chain(query(&self.uri).map(|it| it.1));
         let raw = raw.filter(|it| it.len() >= MIN_REDACTED_BYTES);
@@ -233,7 +222,6 @@ impl AlertAddress {
 }
 
 /// The name of the format of an address or of its placeholder; empty if it is neither.
-#[must_use]
 pub fn format_name(address: &str) -> &str {
     match AlertAddress::parse(address).map(|it| it.protocol) {
         Ok(AlertProtocol::Webhook(format)) => format.as_str(),
@@ -243,7 +231,6 @@ pub fn format_name(address: &str) -> &str {
 }
 
 /// What is shown instead of an address, such as `hidden:slack`; empty if there is no address.
-#[must_use]
 pub fn placeholder(address: &str) -> String {
     if address.is_empty() {
         String::new()

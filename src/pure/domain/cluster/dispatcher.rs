@@ -33,7 +33,6 @@ impl Default for DispatcherSpec {
 
 impl DispatcherSpec {
     /// Returns the settings for a period that a user has chosen. With 0, the period follows the cluster's size.
-    #[must_use]
     pub fn chosen(heartbeat_period: Nanos) -> Self {
         match heartbeat_period {
             Nanos(0) => Self::default(),
@@ -42,14 +41,12 @@ impl DispatcherSpec {
     }
 
     /// The period that a user has chosen, if any.
-    #[must_use]
     pub fn chosen_period(&self) -> Option<Duration> {
         let is_chosen = self.is_explicit || self.heartbeat_period != DOCKER_DEFAULT;
         (is_chosen && self.heartbeat_period.0 > 0).then(|| self.heartbeat_period.duration())
     }
 
     /// The period that the API shows for a cluster of some size: the chosen one, or else the one in force.
-    #[must_use]
     pub fn shown_period(&self, nodes: usize) -> Nanos {
         let period = self
             .chosen_period()
@@ -59,9 +56,6 @@ impl DispatcherSpec {
 
     /// Returns the settings after a client has sent the cluster's spec with the period `sent`. Clients send back what
     /// they were shown, which changes nothing.
-    ///
-    /// # Errors
-    /// Fails if the period is out of range.
     pub fn updated(&self, sent: Nanos, nodes: usize) -> Result<Self, String> {
         if sent == self.shown_period(nodes) {
             return Ok(self.clone());
@@ -72,9 +66,6 @@ impl DispatcherSpec {
     }
 
     /// Checks the range of the period.
-    ///
-    /// # Errors
-    /// Names the field and its range.
     pub fn validate(&self) -> Result<(), String> {
         if self.heartbeat_period <= MAX_PERIOD {
             return Ok(());

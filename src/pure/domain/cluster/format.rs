@@ -62,7 +62,6 @@ impl Format {
     pub const NEWEST: Self = Self(9);
 
     /// Whether this data format version includes a feature.
-    #[must_use]
     pub const fn has(self, feature: Self) -> bool {
         self.0 >= feature.0
     }
@@ -73,14 +72,12 @@ impl Format {
     }
 
     /// The version of the program that introduced this format, which is what messages and the manual name.
-    #[must_use]
     pub fn version(self) -> String {
         format!("0.{}", self.0)
     }
 
     /// Converts the number that another manager reports as its newest supported data format version. Managers of the
     /// first release report 0.
-    #[must_use]
     pub const fn reported(number: u32) -> Self {
         if number == 0 { Self::FIRST } else { Self(number) }
     }

@@ -10,13 +10,11 @@ pub struct IngressNodes(Vec<Constraint>);
 
 impl IngressNodes {
     /// Whether an admin has chosen the ingress nodes.
-    #[must_use]
     pub const fn is_restricted(&self) -> bool {
         !self.0.is_empty()
     }
 
     /// Whether a node serves published ports and routes.
-    #[must_use]
     pub fn contains(&self, node: &Node) -> bool {
         self.0.iter().all(|constraint| constraint.matches(node))
     }
@@ -24,7 +22,6 @@ impl IngressNodes {
 
 impl ClusterSpec {
     /// The nodes that serve published ports and routes.
-    #[must_use]
     pub fn ingress_nodes(&self) -> IngressNodes {
         let texts = self.ingress_constraints.iter().flatten();
         IngressNodes(texts.filter_map(|text| Constraint::parse(text).ok()).collect())

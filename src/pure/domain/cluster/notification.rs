@@ -78,7 +78,6 @@ pub struct Delivery {
 
 impl Delivery {
     /// Whether this is about a present address of an alert.
-    #[must_use]
     pub fn belongs_to(&self, alert: &Alert) -> bool {
         self.alert == alert.name && alert.address(self.channel) == Some(self.address.as_str())
     }
@@ -86,7 +85,6 @@ impl Delivery {
 
 impl Cluster {
     /// The outcome of the last delivery to an address of an alert.
-    #[must_use]
     pub fn last_delivery(&self, alert: &Alert, channel: AlertChannel) -> Option<&Delivery> {
         self.notifications
             .deliveries

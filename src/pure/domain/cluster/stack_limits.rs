@@ -53,7 +53,6 @@ pub struct StackLimits {
 
 /// Returns the flags of `swarm stack limit` that add an entry to a list. They repeat the list, which the command replaces.
 #[doc(hidden)]
-#[must_use]
 pub fn flags_to_add(flag: &str, present: &[impl ToString], new: &str) -> String {
     let entries = present.iter().map(ToString::to_string).chain([new.to_owned()]);
     shell::join(entries.flat_map(|entry| [flag.to_owned(), entry]))
@@ -65,7 +64,6 @@ impl StackLimits {
     }
 
     /// Whether the stack has a quota for CPUs, memory, tasks or devices.
-    #[must_use]
     pub fn has_quota(&self) -> bool {
         self.nano_cpus.is_some()
             || self.memory_bytes.is_some()
@@ -98,13 +96,11 @@ fn is_domain(text: &str) -> bool {
 
 impl ClusterSpec {
     /// Returns the limits that an admin has set for a stack.
-    #[must_use]
     pub fn limits_of_stack(&self, stack: &str) -> Option<&StackLimits> {
         self.stacks.iter().flatten().find(|it| it.name == stack)
     }
 
     /// Returns the limits of a stack, which are empty if no admin has set any.
-    #[must_use]
     pub fn limits_or_default(&self, stack: &str) -> StackLimits {
         self.limits_of_stack(stack).cloned().unwrap_or_else(|| StackLimits::empty(stack))
     }
@@ -119,7 +115,6 @@ impl ClusterSpec {
 
     /// Returns a service spec without its requests for the kinds of devices that an admin has given its stack a quota
     /// for. The requests that remain are host access, which is reserved for admins.
-    #[must_use]
     pub fn without_granted_devices<'a>(&self, spec: &'a ServiceSpec) -> Cow<'a, ServiceSpec> {
         let limits = self.limits_of_stack(stack_of(&spec.labels));
         let Some(limits) = limits.filter(|it| !it.devices.is_empty()) else {

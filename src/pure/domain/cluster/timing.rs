@@ -131,7 +131,6 @@ impl Timing {
     /// The time after a node's last heartbeat by which a disconnected node has certainly stopped its tasks of
     /// at-most-once (`swarm.once`) services, given their stop `grace` period. It includes a margin of one fifth for clock
     /// drift: the node's and the leader's clocks may each run a twelfth too fast or slow while being slewed.
-    #[must_use]
     pub fn fencing_delay(&self, grace: Duration) -> Duration {
         with_drift_margin(
             self.fence_timeout.saturating_add(grace).saturating_add(self.kill_timeout),
@@ -141,14 +140,12 @@ impl Timing {
 
     /// The time after a renewal of a volume's lease by which its writers are certainly paused, unless another renewal
     /// has followed.
-    #[must_use]
     pub fn volume_lease_expiry(&self) -> Duration {
         with_drift_margin(self.volume_lease.saturating_add(PAUSE_TIMEOUT))
     }
 
     /// Whether the heartbeat intervals and timeouts are in the order, from shorter to longer, that the cluster protocol
     /// relies on.
-    #[must_use]
     #[cfg(test)]
     pub fn is_ordered(&self) -> bool {
         let heartbeats = self.raft_heartbeat * 4 <= self.election_min

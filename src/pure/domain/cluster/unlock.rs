@@ -24,25 +24,21 @@ pub struct InvalidUnlockKey;
 
 impl UnlockKey {
     /// A key of 32 secret bytes.
-    #[must_use]
     pub const fn new(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
     /// A key from a slice; `None` unless the slice has 32 bytes.
-    #[must_use]
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }
 
     /// Returns the secret bytes of the unlock key, for use in encryption.
-    #[must_use]
     pub const fn expose(&self) -> &[u8; 32] {
         &self.0
     }
 
     /// The key as text for users (Docker's form: base 64 without padding).
-    #[must_use]
     pub fn text(&self) -> String {
         format!("{PREFIX}{}", base64::encode(&self.0).trim_end_matches('='))
     }

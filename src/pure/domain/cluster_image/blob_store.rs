@@ -19,7 +19,6 @@ const MIN_TRANSFER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const MIN_TRANSFER_RATE: u64 = 16 << 10;
 
 /// Returns the timeout for transferring this many bytes of blobs. Stalled transfers are detected much earlier.
-#[must_use]
 pub const fn blob_transfer_timeout(bytes: u64) -> Duration {
     MIN_TRANSFER_TIMEOUT.saturating_add(Duration::from_secs(bytes / MIN_TRANSFER_RATE))
 }

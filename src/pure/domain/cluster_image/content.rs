@@ -13,9 +13,7 @@ use crate::collections::DynSort as _;
 use crate::node::{Node, Platform};
 use crate::service::placement::{normal_arch, platform_matches};
 
-/// The media type of an OCI image index.
 pub const INDEX_MEDIA_TYPE: &str = "application/vnd.oci.image.index.v1+json";
-/// The media type of an OCI image manifest.
 pub const MANIFEST_MEDIA_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG_MEDIA_TYPE: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER_MEDIA_TYPE: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
@@ -57,7 +55,6 @@ pub struct ImagePlatform {
 
 impl ImagePlatform {
     /// Returns the platform for an architecture that may have the kernel's name, such as `x86_64` or `armv7l`.
-    #[must_use]
     pub fn normalized(os: &str, architecture: &str, variant: &str) -> Self {
         let (architecture, variant) = match (architecture, variant) {
             ("armv6l", "") => ("arm", "v6"),
@@ -72,7 +69,6 @@ impl ImagePlatform {
     }
 
     /// Whether a node can run images of this platform.
-    #[must_use]
     pub fn runs_on(&self, node: &Node) -> bool {
         let platform = Platform { architecture: self.architecture.clone(), os: self.os.clone() };
         node.description.as_ref().is_some_and(|it| platform_matches(&platform, &it.platform))
@@ -113,7 +109,6 @@ impl PlatformImage {
     }
 
     /// Returns the OCI image manifest.
-    #[must_use]
     pub fn manifest(&self) -> String {
         let layers: Vec<_> =
             self.layers.iter().map(|it| descriptor(LAYER_MEDIA_TYPE, it.blob, "")).collect();
@@ -143,13 +138,11 @@ impl PlatformImage {
 
 impl ImageContent {
     /// Returns the configs and layers of all platforms, each once.
-    #[must_use]
     pub fn blobs(&self) -> BTreeSet<BlobDescriptor> {
         self.platforms.iter().flat_map(PlatformImage::blobs).collect()
     }
 
     /// Returns the OCI image index.
-    #[must_use]
     pub fn index(&self) -> String {
         let mut platforms: Vec<_> = self.platforms.iter().collect();
         platforms.dyn_sort_by_key(|it| &it.platform);
@@ -161,7 +154,6 @@ impl ImageContent {
     }
 
     /// Returns the digest of the index, by which specs name the image.
-    #[must_use]
     pub fn digest(&self) -> ContentDigest {
         ContentDigest::of(self.index().as_bytes())
     }

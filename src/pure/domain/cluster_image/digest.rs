@@ -21,7 +21,6 @@ pub struct InvalidDigest(String);
 
 impl ContentDigest {
     /// Computes the digest of content that is in memory.
-    #[must_use]
     pub fn of(content: &[u8]) -> Self {
         let mut hasher = ContentHasher::default();
         hasher.update(content);
@@ -29,13 +28,11 @@ impl ContentDigest {
     }
 
     /// Returns the 64 hexadecimal digits without the algorithm.
-    #[must_use]
     pub fn hex(&self) -> String {
         hex::encode(&self.0)
     }
 
     /// Parses 64 lower-case hexadecimal digits without the algorithm.
-    #[must_use]
     pub fn from_hex(text: &str) -> Option<Self> {
         hex::decode(text)?.try_into().ok().map(Self)
     }
@@ -87,7 +84,6 @@ impl ContentHasher {
     }
 
     /// Returns the digest of all pieces.
-    #[must_use]
     pub fn finish(self) -> ContentDigest {
         let mut bytes = [0; 32];
         bytes.copy_from_slice(self.0.finish().as_ref());

@@ -24,7 +24,6 @@ pub enum RestrictedImageDecision {
 
 /// Decides whether a service of `stack` may run `image`. `resolved` has the tags and repository digests of the image that the
 /// engine finds for it, if there is one.
-#[must_use]
 pub fn decide(stack: &str, image: &str, resolved: Option<&[String]>) -> RestrictedImageDecision {
     match resolved {
         Some(names) if names.iter().any(|name| may_use(stack, name)) => {

@@ -36,15 +36,11 @@ struct RootFileSystem {
 
 impl ImageContent {
     /// Returns the compressed size in bytes of all configs and layers.
-    #[must_use]
     pub fn size(&self) -> u64 {
         self.blobs().iter().fold(0, |sum, blob| sum.saturating_add(blob.size))
     }
 
     /// Checks the content against the limits of cluster images.
-    ///
-    /// # Errors
-    /// Names the limit that the image exceeds, or its invalid platform.
     pub fn check_limits(&self) -> Result<(), String> {
         let count = self.platforms.len();
         if !(1..=MAX_PLATFORMS).contains(&count) {
@@ -106,9 +102,6 @@ impl PlatformImage {
 
     /// Checks that the image's config lists exactly the image's layers. An engine reuses the layers that a config lists
     /// if it has them, so a config with other layers could open the files of another stack's image.
-    ///
-    /// # Errors
-    /// Fails if the config is malformed or lists other layers.
     pub fn check_config(&self, config: &[u8]) -> Result<(), String> {
         let platform = &self.platform;
         let config: ImageConfig = serde_json::from_slice(config).map_err(|error| {

@@ -26,7 +26,6 @@ pub struct ImagePrefetch {
 #[doc(hidden)]
 impl ServiceSpec {
     /// Returns the cluster images of this spec that a node fetches while it still runs a task of the spec `running`.
-    #[must_use]
     pub fn images_to_prefetch(&self, running: &Self) -> Vec<ClusterImageReference> {
         let mut images = self.task_template.cluster_images();
         // A job's running tasks are not replaced.
@@ -39,7 +38,6 @@ impl ServiceSpec {
 
 impl Node {
     /// Returns the outcome of this node's prefetch for a version of a service, once the node has reported it.
-    #[must_use]
     pub fn image_prefetch(
         &self,
         service: ServiceId,

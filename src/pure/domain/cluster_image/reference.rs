@@ -49,27 +49,21 @@ pub struct ImageRepository(String);
 
 impl ImageRepository {
     /// Returns the repository for an image of a stack, such as `shop/web`.
-    ///
-    /// # Errors
-    /// Fails if the two names are too long, or the stack's name is empty.
     pub fn in_stack(stack: &str, name: &str) -> Result<Self, InvalidImageName> {
         format!("{}/{}", component(stack), component(name)).parse()
     }
 
     /// Whether the repository is below the stack's name.
-    #[must_use]
     pub fn is_in_stack(&self, stack: &str) -> bool {
         self.namespace() == Some(&component(stack))
     }
 
     /// Returns the first component of a repository that has several.
-    #[must_use]
     pub fn namespace(&self) -> Option<&str> {
         self.0.split_once('/').map(|(first, _)| first)
     }
 
     /// Returns the repository as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -100,9 +94,6 @@ fn is_component(text: &str) -> bool {
 }
 
 /// Checks a tag against the OCI distribution specification.
-///
-/// # Errors
-/// Fails if the tag is empty, too long, or has other characters than the specification allows.
 pub fn check_tag(tag: &str) -> Result<(), InvalidImageName> {
     let is_word = |it: char| it.is_ascii_alphanumeric() || it == '_';
     let is_valid = tag.len() <= MAX_TAG_LENGTH
@@ -155,19 +146,16 @@ pub struct ClusterImageReference {
 
 impl ClusterImageReference {
     /// Returns the tag, or `latest` if the reference has none.
-    #[must_use]
     pub fn tag_or_default(&self) -> &str {
         self.tag.as_deref().unwrap_or("latest")
     }
 
     /// Returns the command that stores a local image under this name.
-    #[must_use]
     pub fn push_command(&self) -> String {
         format!("swarm image push IMAGE {}:{}", self.repository, self.tag_or_default())
     }
 
     /// Returns the error message for a reference that names no image of the cluster.
-    #[must_use]
     pub fn not_found_message(&self) -> String {
         format!(
             "the cluster has no image {self}: push the image with `{}`, or choose one from `swarm image ls --cluster`",
@@ -176,9 +164,6 @@ impl ClusterImageReference {
     }
 
     /// Parses an image reference. Returns `None` for an image of another registry.
-    ///
-    /// # Errors
-    /// Fails if the reference names the cluster's registry but is malformed.
     pub fn parse(image: &str) -> Result<Option<Self>, InvalidImageName> {
         let Some(rest) = image.strip_prefix(CLUSTER_REGISTRY).and_then(|it| it.strip_prefix('/'))
         else {
@@ -198,7 +183,6 @@ impl ClusterImageReference {
 impl ClusterImageReference {
     /// Returns the image's name in the engines of nodes, `swarm.invalid/REPOSITORY:sha256-HEX`; `None` without a digest. It
     /// is a tag, because the classic image store knows a digest only under the name that was pulled.
-    #[must_use]
     pub fn engine_name(&self) -> Option<String> {
         Some(format!(
             "{CLUSTER_REGISTRY}/{}:{ENGINE_TAG_PREFIX}{}",
@@ -209,21 +193,18 @@ impl ClusterImageReference {
 }
 
 /// Returns the name under which engines know the image of a spec. Only the names of cluster images differ.
-#[must_use]
 pub fn engine_image_name(image: &str) -> String {
     let reference = ClusterImageReference::parse(image).ok().flatten();
     reference.and_then(|it| it.engine_name()).unwrap_or_else(|| image.to_owned())
 }
 
 /// Returns the digest of the cluster image that has this name in an engine; `None` for any other name.
-#[must_use]
 pub fn digest_of_engine_name(name: &str) -> Option<ContentDigest> {
     let tag = ClusterImageReference::parse(name).ok()??.tag?;
     ContentDigest::from_hex(tag.strip_prefix(ENGINE_TAG_PREFIX)?)
 }
 
 /// Whether an image name in the engine is that of a loopback registry.
-#[must_use]
 pub fn is_loopback_name(name: &str) -> bool {
     name.split_once('/').is_some_and(|(host, repository)| {
         host.starts_with("127.0.0.1:") && repository.starts_with(LOOPBACK_REPOSITORY_PREFIX)

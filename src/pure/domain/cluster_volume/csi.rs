@@ -45,7 +45,6 @@ pub enum CsiService {
 
 impl CsiSockets {
     /// Returns the socket that gets the calls to a service.
-    #[must_use]
     pub fn of(&self, service: CsiService) -> &PathBuf {
         match (self, service) {
             (Self::Unified(path), _)
@@ -80,7 +79,6 @@ pub struct CsiPluginInfo {
 
 impl CsiPluginInfo {
     /// Whether this instance of the plugin can mount volumes, as far as it has ever responded.
-    #[must_use]
     pub fn has_node_service(&self) -> bool {
         !self.node_id.is_empty()
     }
@@ -88,14 +86,12 @@ impl CsiPluginInfo {
 
 impl Node {
     /// Returns the node's report on the controller of the CSI plugin with this name.
-    #[must_use]
     pub fn csi_controller(&self, name: &str) -> Option<&CsiPluginInfo> {
         let mut plugins = self.description.as_ref()?.csi_plugins.iter();
         plugins.find(|it| it.plugin_name == name && it.has_controller)
     }
 
     /// Returns the node's report on the CSI plugin with this name; of a split plugin, that on its node service.
-    #[must_use]
     pub fn csi_plugin(&self, name: &str) -> Option<&CsiPluginInfo> {
         self.description.as_ref()?.csi_plugins.iter().find(|it| it.plugin_name == name)
     }
@@ -154,7 +150,6 @@ pub enum CsiCall {
 
 impl CsiCall {
     /// Returns the part of the plugin that gets the call.
-    #[must_use]
     pub const fn service(&self) -> CsiService {
         match self {
             Self::Mount(_) | Self::Unmount(_) => CsiService::Node,
@@ -249,9 +244,6 @@ pub struct ProvisionedVolume {
 
 impl ProvisionedVolume {
     /// Checks the description that a user gives of an existing volume.
-    ///
-    /// # Errors
-    /// Returns a message that names the invalid field.
     pub fn validate(&self) -> Result<(), String> {
         let id = &self.volume_id;
         let problem = if id.is_empty() || id.trim() != id || id.contains(char::is_control) {
@@ -311,20 +303,16 @@ pub enum CsiErrorKind {
 }
 
 impl CsiError {
-    /// Creates an error of the given kind.
-    #[must_use]
     pub fn new(kind: CsiErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into(), is_plugin_failure: false }
     }
 
     /// Creates the error for a call whose effect is unknown.
-    #[must_use]
     pub fn indeterminate(message: impl Into<String>) -> Self {
         Self::new(CsiErrorKind::Indeterminate, message)
     }
 
     /// Whether the call has certainly had no effect.
-    #[must_use]
     pub fn is_definite(&self) -> bool {
         self.kind != CsiErrorKind::Indeterminate
     }

@@ -23,7 +23,6 @@ pub enum ClusterVolumeSelector {
 
 impl ClusterVolumeSelector {
     /// Expands the source of a mount for a slot of a service; `None` if the result is not a volume or a group.
-    #[must_use]
     pub fn parse(source: &str, service: &str, slot: Slot) -> Option<Self> {
         let text = volume_name(source, service, slot)?;
         let selector = match text.strip_prefix(GROUP_PREFIX) {
@@ -34,14 +33,12 @@ impl ClusterVolumeSelector {
     }
 
     /// Returns the name of the volume or of the group.
-    #[must_use]
     pub fn name(&self) -> &str {
         let (Self::Name(name) | Self::Group(name)) = self;
         name
     }
 
     /// Whether the volume with this spec can satisfy the mount.
-    #[must_use]
     pub fn matches(&self, volume: &ClusterVolumeSpec) -> bool {
         match self {
             Self::Name(name) => volume.name == *name,
@@ -76,7 +73,6 @@ pub struct AssignedClusterVolume {
 #[doc(hidden)]
 impl Mount {
     /// Whether the mount's source is a cluster volume or a group of them. Image mounts have the same type in the API.
-    #[must_use]
     pub fn is_cluster_volume(&self) -> bool {
         self.kind == MountKind::Cluster
             && !self.is_image_mount()
@@ -95,7 +91,6 @@ impl TaskTemplate {
 #[doc(hidden)]
 impl ServiceSpec {
     /// Returns the cluster volumes that the task of a slot needs: first the named ones, then those from groups.
-    #[must_use]
     pub fn cluster_volume_requests(&self, slot: Slot) -> Vec<ClusterVolumeRequest> {
         let mut usages = BTreeMap::new();
         for mount in self.task_template.cluster_volume_mounts() {
@@ -117,7 +112,6 @@ impl ServiceSpec {
 
 impl Task {
     /// Whether the task's node must stop it during a network partition, so that its cluster volumes can move.
-    #[must_use]
     pub fn has_self_fencing_volume(&self) -> bool {
         self.cluster_volumes.iter().any(|it| it.is_self_fencing)
     }

@@ -7,7 +7,6 @@ use crate::volume::is_valid_name;
 const MAX_NAME_BYTES: usize = 255 + 1 + 128;
 
 /// Returns a plugin's name without Docker's default registry, namespace and tag.
-#[must_use]
 pub fn normalize(name: &str) -> &str {
     let mut registries = ["docker.io/", "index.docker.io/"].into_iter();
     let name = registries.find_map(|it| name.strip_prefix(it)).unwrap_or(name);
@@ -15,10 +14,6 @@ pub fn normalize(name: &str) -> &str {
     name.strip_suffix(":latest").unwrap_or(name)
 }
 
-/// Checks the name of a plugin.
-///
-/// # Errors
-/// Returns a message that names the field.
 pub fn check(field: &str, name: &str) -> Result<(), String> {
     if name.len() <= MAX_NAME_BYTES && name.split(['/', ':']).all(is_valid_name) {
         return Ok(());

@@ -81,7 +81,6 @@ pub struct VolumeAccessMode {
 
 impl VolumeAccessMode {
     /// Whether a task that uses the volume can keep a task on another node from using it in the same way.
-    #[must_use]
     pub fn is_exclusive_for(&self, usage: VolumeUsage) -> bool {
         self.scope == VolumeScope::Single
             || match self.sharing {
@@ -119,7 +118,6 @@ macro_rules! keywords {
 
         impl $name {
             /// Returns Docker's word for the value.
-            #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self { Self::$first => $first_word, $(Self::$variant => $word,)+ }
             }
@@ -216,7 +214,6 @@ impl Topology {
     }
 
     /// Whether a node with this topology lies within one of `areas`. An empty list means everywhere.
-    #[must_use]
     pub fn is_within(&self, areas: &[Self]) -> bool {
         let has = |(key, value): (&String, &String)| {
             self.segments.iter().any(|it| it.0.eq_ignore_ascii_case(key) && it.1 == value)
@@ -246,9 +243,6 @@ pub struct VolumeSecret {
 }
 
 /// Checks the name of a cluster volume, a group or a snapshot.
-///
-/// # Errors
-/// Returns a message that names the field.
 pub fn check_name(field: &str, name: &str) -> Result<(), String> {
     if is_valid_name(name) && name.len() <= MAX_NAME_BYTES {
         return Ok(());
@@ -261,9 +255,6 @@ pub fn check_name(field: &str, name: &str) -> Result<(), String> {
 
 impl ClusterVolumeSpec {
     /// Checks the settings that do not depend on the cluster's state.
-    ///
-    /// # Errors
-    /// Returns a message that names the invalid field.
     pub fn validate(&self) -> Result<(), String> {
         let ClusterVolumeOptions { group, access_mode, capacity_range, .. } = &self.options;
         check_name("Name", &self.name)?;
@@ -293,7 +284,6 @@ impl ClusterVolumeSpec {
     }
 
     /// Whether the spec has settings that the plugin or the kernel interprets, and that the cluster cannot check.
-    #[must_use]
     pub fn has_plugin_settings(&self) -> bool {
         !self.driver_opts.is_empty()
             || !self.options.secrets.is_empty()
@@ -309,7 +299,6 @@ impl ClusterVolumeSpec {
     }
 
     /// Whether two specs describe the same volume, whatever its availability.
-    #[must_use]
     pub fn has_same_settings(&self, other: &Self) -> bool {
         let mut other = other.clone();
         other.options.availability = self.options.availability;

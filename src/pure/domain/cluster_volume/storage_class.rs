@@ -31,9 +31,6 @@ impl StorageClass {
     }
 
     /// Checks the settings that do not depend on the cluster's state.
-    ///
-    /// # Errors
-    /// Returns a message that names the invalid field.
     pub fn validate(&self) -> Result<(), String> {
         plugin_name::check("Driver", &self.driver)?;
         let mut volume = ClusterVolumeSpec { name: self.name.clone(), ..Default::default() };

@@ -45,7 +45,6 @@ pub enum AuxiliaryRole {
 }
 
 /// The engine's name for an auxiliary container, derived from the name of the task's container.
-#[must_use]
 pub fn engine_name(task: &str, auxiliary: &str) -> String {
     format!("{task}.{auxiliary}")
 }
@@ -54,7 +53,6 @@ pub fn engine_name(task: &str, auxiliary: &str) -> String {
 impl TaskTemplate {
     /// The sum of a resource limit or reservation over the main container and its sidecars; 0 if the main container does
     /// not set it.
-    #[must_use]
     pub fn together(&self, of: impl Fn(&ResourceRequirements) -> i64) -> i64 {
         let sidecars = self.companions.iter().filter(|it| it.role == AuxiliaryRole::Beside);
         let sidecars = sidecars.filter_map(|it| it.resources.as_ref()).map(|it| of(it).max(0));
@@ -68,7 +66,6 @@ impl TaskTemplate {
 #[doc(hidden)]
 impl ServiceSpec {
     /// The maximum time to stop a task: the grace period of the main container, then that of the slowest sidecar.
-    #[must_use]
     pub fn stop_time(&self) -> Duration {
         let auxiliaries = &self.task_template.companions;
         let sidecars = auxiliaries.iter().filter(|it| it.role == AuxiliaryRole::Beside);

@@ -67,25 +67,21 @@ pub struct DeviceKind(String);
 #[doc(hidden)]
 impl DeviceKind {
     /// Returns the kind that stands for the GPUs of every vendor.
-    #[must_use]
     pub fn any_gpu() -> Self {
         Self("gpu".to_owned())
     }
 
     /// Returns the kind as it is written.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Whether every device of the kind `other` is also of this kind.
-    #[must_use]
     pub fn includes(&self, other: &str) -> bool {
         self.0 == other || other.split_once('/').is_some_and(|(_, class)| class == self.0)
     }
 
     /// Whether a device can be of both kinds.
-    #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         self.includes(&other.0) || other.includes(&self.0)
     }
@@ -134,18 +130,12 @@ impl fmt::Display for DeviceKind {
 #[doc(hidden)]
 impl DeviceRequest {
     /// Creates a request for the device with a name.
-    ///
-    /// # Errors
-    /// Fails if the name is not a valid CDI device name.
     pub fn named(kind: DeviceKind, name: &str) -> Result<Self, String> {
         let request = Self { kind, selection: DeviceSelection::Name(name.to_owned()) };
         request.check().map(|()| request)
     }
 
     /// Parses a number of devices, or `all`, into a request; `None` if the number is 0.
-    ///
-    /// # Errors
-    /// Fails if the text is neither, or if the number is too high.
     pub fn counted(kind: DeviceKind, count: &str) -> Result<Option<Self>, String> {
         // Docker's API writes -1 for all devices.
         if count == ALL_DEVICES || count == "-1" {
@@ -161,9 +151,6 @@ impl DeviceRequest {
     }
 
     /// Checks the number or the name in the request.
-    ///
-    /// # Errors
-    /// Names the invalid value and the expected form.
     pub fn check(&self) -> Result<(), String> {
         match &self.selection {
             DeviceSelection::Count(count) if !(1..=MAX_REQUESTED_DEVICES).contains(count) => {
@@ -202,7 +189,6 @@ impl fmt::Display for DeviceRequest {
 #[doc(hidden)]
 impl ResourceRequirements {
     /// Returns a container's requests for CDI devices.
-    #[must_use]
     pub fn device_requests(&self) -> &[DeviceRequest] {
         self.reservations.as_ref().map_or(&[], |it| it.devices.as_slice())
     }

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::probe::{Probe, ProbeHandler};
 use crate::{Labels, ServiceSpec};
 
-/// The prefix of all hook labels.
 pub const PREFIX: &str = crate::labels::HOOK_PREFIX;
 /// The maximum duration of a sleep action, in seconds.
 const MAX_SLEEP_SECONDS: u64 = 3600;
@@ -31,7 +30,6 @@ impl HookKind {
     pub const ALL: [Self; 2] = [Self::PostStart, Self::PreStop];
 
     /// The name of this kind of lifecycle hook, as used in label keys.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::PostStart => "post-start",
@@ -40,7 +38,6 @@ impl HookKind {
     }
 
     /// The key of the service label that defines this kind of lifecycle hook.
-    #[must_use]
     pub fn label(self) -> String {
         format!("{PREFIX}{}", self.as_str())
     }
@@ -58,7 +55,6 @@ pub enum HookAction {
     Command(HookCommand),
     /// An HTTP request to the task; status 200 to 399 is a success.
     Request(Box<Probe>),
-    /// A sleep for the given duration.
     Sleep(Duration),
 }
 
@@ -113,9 +109,6 @@ pub struct Hooks {
 
 impl Hooks {
     /// Parses the hook labels of a service.
-    ///
-    /// # Errors
-    /// Returns a user-facing message about the invalid label.
     pub fn of(spec: &ServiceSpec) -> Result<Self, String> {
         let is_known = |label: &&String| HookKind::ALL.iter().any(|kind| kind.label() == **label);
         if let Some(label) = labels(&spec.labels).map(|(label, _)| label).find(|it| !is_known(it)) {
@@ -135,7 +128,6 @@ impl Hooks {
     }
 
     /// Whether two services have identical hook labels.
-    #[must_use]
     pub fn are_same(one: &ServiceSpec, other: &ServiceSpec) -> bool {
         labels(&one.labels).eq(labels(&other.labels))
     }

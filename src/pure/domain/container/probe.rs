@@ -16,7 +16,6 @@ use crate::text::spelling::is_misspelling;
 use crate::validate::ENGINE_NETWORKS;
 use crate::{Labels, ServiceSpec};
 
-/// The prefix of all probe labels.
 pub const PREFIX: &str = crate::labels::PROBE_PREFIX;
 /// The names of the timing and threshold settings that a probe's labels can have, in addition to the probe's handler and
 /// HTTP headers.
@@ -24,7 +23,6 @@ pub const SETTINGS: [&str; 6] =
     ["interval", "timeout", "failures", "successes", "delay", "deadline"];
 /// The prefix of the setting for an HTTP header; the header's name follows it.
 pub const HEADER: &str = "header.";
-/// The maximum value of a duration setting.
 pub const MAX_SETTING_DURATION: Duration = Duration::from_secs(3600);
 /// The default time for which a task may be unready before an update counts it as failed.
 const DEFAULT_READINESS_DEADLINE: Duration = Duration::from_secs(600);
@@ -45,7 +43,6 @@ impl ProbeKind {
     pub const ALL: [Self; 3] = [Self::Startup, Self::Readiness, Self::Liveness];
 
     /// The name of the kind, as used in labels.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Startup => "startup",
@@ -55,7 +52,6 @@ impl ProbeKind {
     }
 
     /// The label that defines the probe's handler.
-    #[must_use]
     pub fn label(self) -> String {
         format!("{PREFIX}{}", self.as_str())
     }
@@ -117,9 +113,6 @@ pub enum ProbeHandler {
 
 impl Probes {
     /// Parses the probe labels of a service.
-    ///
-    /// # Errors
-    /// Returns a user-facing message about the invalid label.
     pub fn of(spec: &ServiceSpec) -> Result<Self, String> {
         for label in labels(&spec.labels).map(|(label, _)| label) {
             check_name(label)?;
@@ -151,7 +144,6 @@ impl Probes {
     }
 
     /// Whether two services have identical probe labels.
-    #[must_use]
     pub fn are_same(one: &ServiceSpec, other: &ServiceSpec) -> bool {
         labels(&one.labels).eq(labels(&other.labels))
     }
@@ -186,7 +178,6 @@ fn check_name(label: &str) -> Result<(), String> {
 
 impl Probe {
     /// Creates a probe that runs a single time, which is used for example to send a lifecycle hook's HTTP request.
-    #[must_use]
     pub const fn once(handler: ProbeHandler, headers: BTreeMap<String, String>) -> Self {
         Self {
             handler,

@@ -23,7 +23,6 @@ pub struct UnreadableCredentials(String);
 
 /// The registry of an image, as Docker's config names it: the first part of the image's name, if it has a dot or a port
 /// or is `localhost`.
-#[must_use]
 pub fn registry_of(image: &str) -> &str {
     match image.split_once('/') {
         Some(("docker.io" | "index.docker.io", _)) => HUB,
@@ -33,7 +32,6 @@ pub fn registry_of(image: &str) -> &str {
 }
 
 /// Normalises a registry name or URL to the form that [`registry_of`] returns.
-#[must_use]
 pub fn registry_named(text: &str) -> &str {
     match host_of(text) {
         "" | "docker.io" | "index.docker.io" | "registry-1.docker.io" => HUB,
@@ -41,8 +39,6 @@ pub fn registry_named(text: &str) -> &str {
     }
 }
 
-/// The display name of a registry.
-#[must_use]
 pub fn display_name(registry: &str) -> &str {
     if registry == HUB { "docker.io" } else { registry }
 }
@@ -55,7 +51,6 @@ fn host_of(name: &str) -> &str {
 }
 
 /// Whether an engine error means that a registry refused a pull because of missing or wrong credentials.
-#[must_use]
 pub fn is_auth_error(error: &str) -> bool {
     let error = error.to_lowercase();
     [
@@ -145,7 +140,6 @@ impl RegistryAuth {
     }
 }
 
-/// The registry that a set of credentials is for.
 fn server_of(credentials: &Value) -> Option<&str> {
     let server = credentials.get("serveraddress")?.as_str()?;
     (!server.is_empty()).then(|| registry_named(server))
@@ -157,9 +151,6 @@ pub struct DockerConfig(Value);
 
 impl DockerConfig {
     /// Parses the text of Docker's `config.json`.
-    ///
-    /// # Errors
-    /// Fails if the text is not JSON.
     pub fn parse(text: &str) -> Result<Self, UnreadableCredentials> {
         serde_json::from_str(text)
             .map(Self)
@@ -167,7 +158,6 @@ impl DockerConfig {
     }
 
     /// The credential helper for a registry; `None` if the config stores the credentials itself.
-    #[must_use]
     pub fn helper(&self, registry: &str) -> Option<String> {
         let own = self.0.get("credHelpers").and_then(|helpers| helpers.get(registry));
         let name = own.or_else(|| self.0.get("credsStore"))?.as_str()?;
@@ -177,9 +167,6 @@ impl DockerConfig {
     }
 
     /// The credentials for a registry that are stored directly in Docker's `config.json`.
-    ///
-    /// # Errors
-    /// Fails if the registry's entry in the config is malformed.
     pub fn stored(&self, registry: &str) -> Result<Option<Value>, UnreadableCredentials> {
         let Some(entry) = self.entry(registry) else { return Ok(None) };
         if let Some(token) = entry.get("identitytoken").and_then(Value::as_str) {
@@ -225,9 +212,6 @@ pub struct CredentialHelperOutput<'a> {
 
 impl CredentialHelperOutput<'_> {
     /// Parses the credentials in the output; `None` if the helper has none for the registry.
-    ///
-    /// # Errors
-    /// Fails if the helper failed or its output is malformed.
     pub fn credentials(
         &self,
         helper: &str,

@@ -7,15 +7,11 @@ use crate::labels::NON_ROOT;
 use crate::text::base64;
 
 /// Whether a container must not run as root, as with `runAsNonRoot` of Kubernetes.
-#[must_use]
 pub fn requires_non_root(spec: &ContainerSpec) -> bool {
     spec.labels.get(NON_ROOT).is_some_and(|value| value != "false")
 }
 
 /// Checks the user of a container that must not run as root. The message calls the container `subject`.
-///
-/// # Errors
-/// Fails if the user is root, or cannot be shown not to be root.
 pub fn check_non_root(subject: &str, user: &str) -> Result<(), String> {
     let Some(problem) = root_problem(user) else { return Ok(()) };
     Err(format!(
@@ -25,9 +21,6 @@ pub fn check_non_root(subject: &str, user: &str) -> Result<(), String> {
 }
 
 /// Returns the container's custom seccomp profile, if it has one. An empty profile stands for the engine's default.
-///
-/// # Errors
-/// Fails unless the profile is JSON in base 64.
 pub fn seccomp_profile(spec: &ContainerSpec) -> Result<Option<String>, String> {
     let seccomp = spec.extra.get("Privileges").map_or(&Value::Null, |it| &it["Seccomp"]);
     if seccomp["Mode"] != "custom" {

@@ -6,7 +6,6 @@ use crate::text::shell;
 
 /// Returns the arguments of `swarm stack follow` for a spec. The values of variables may be secret, so the command takes them
 /// from its environment.
-#[must_use]
 pub fn follow_arguments(stack: &str, spec: &GitSourceSpec) -> String {
     let GitSourceSpec {
         url,

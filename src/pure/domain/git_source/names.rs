@@ -17,7 +17,6 @@ macro_rules! validated_text {
 
         impl $name {
             /// Returns the validated text.
-            #[must_use]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -72,7 +71,6 @@ pub enum GitTransport {
 
 impl GitTransport {
     /// Returns the URL scheme, which is also git's name of the protocol.
-    #[must_use]
     pub const fn scheme(self) -> &'static str {
         match self {
             Self::Https => "https",
@@ -85,13 +83,11 @@ impl GitTransport {
 
 impl GitUrl {
     /// Returns the protocol of the URL.
-    #[must_use]
     pub fn transport(&self) -> GitTransport {
         split_url(&self.0).map_or(GitTransport::Ssh, |(transport, ..)| transport)
     }
 
     /// Whether this URL equals `parent`, or names a repository in a directory below it on the same server.
-    #[must_use]
     pub fn is_within(&self, parent: &Self) -> bool {
         let parent = parent.0.trim_end_matches('/');
         let is_below = |rest: &str| rest.starts_with('/') || parent.ends_with(':');
@@ -101,7 +97,6 @@ impl GitUrl {
 
 impl GitCommit {
     /// Returns the first 12 digits of the commit ID.
-    #[must_use]
     pub fn short(&self) -> &str {
         &self.0[..12]
     }

@@ -67,9 +67,6 @@ const fn default_poll_interval() -> Nanos {
 
 impl GitSourceSpec {
     /// Validates the settings.
-    ///
-    /// # Errors
-    /// Names the invalid setting.
     pub fn check(&self) -> Result<(), String> {
         self.check_transport()?;
         if !POLL_INTERVALS.contains(&self.interval) {
@@ -102,7 +99,6 @@ impl GitSourceSpec {
     }
 
     /// Returns the credentials for a registry, given by any of its names, as the Engine API's `AuthConfig`.
-    #[must_use]
     pub fn registry_credentials(&self, registry: &str) -> Option<serde_json::Value> {
         self.registry_auth.get(display_name(registry_named(registry)))?.value()
     }

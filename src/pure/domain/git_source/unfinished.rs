@@ -21,7 +21,6 @@ pub struct UnfinishedDeploys {
 
 impl UnfinishedDeploys {
     /// Reads the interrupted deployments of `author` at the end of a stack's history, before `next` is deployed.
-    #[must_use]
     pub fn from_history(history: &[DeployRecord], author: &str, next: &GitCommit) -> Self {
         let is_unfinished =
             |it: &&DeployRecord| it.author == author && it.outcome == DeployOutcome::Interrupted;

@@ -47,7 +47,6 @@ pub enum TaskReplacementOnLabelChange {
 
 impl LabelFamily {
     /// The kinds of objects on which the labels have an effect.
-    #[must_use]
     pub const fn targets(self) -> &'static [LabelTarget] {
         match self {
             Self::Api | Self::Placement => &[LabelTarget::Service, LabelTarget::Cluster],
@@ -96,7 +95,6 @@ impl LabelFamily {
 
     /// The role that is required to set the labels of this label family (the labels with a common prefix).
     /// `access::deploy` also restricts some values.
-    #[must_use]
     pub const fn permission(self) -> LabelPermission {
         match self {
             Self::ImageStore | Self::Relay | Self::Taint => LabelPermission::Operator,
@@ -144,9 +142,6 @@ impl LabelFamily {
     }
 
     /// Validates a service's labels that belong to this label family (the labels with a common prefix).
-    ///
-    /// # Errors
-    /// Returns a message that names the invalid label and the expected value.
     pub fn validate_service(self, spec: &ServiceSpec) -> Result<(), String> {
         match self {
             Self::Api => spec.check_api(),
@@ -193,9 +188,6 @@ impl LabelFamily {
     }
 
     /// Validates the cluster's labels that belong to this label family (the labels with a common prefix).
-    ///
-    /// # Errors
-    /// Returns a message that names the invalid label and the expected value.
     pub fn validate_cluster(self, spec: &ClusterSpec) -> Result<(), String> {
         match self {
             Self::Api => swarm_api::check_label(&spec.labels),
@@ -246,7 +238,6 @@ impl LabelFamily {
     /// Whether changing a service's labels in this label family (the labels with a common prefix) replaces the service's
     /// tasks. Replacement is needed for labels that nodes read from the version of the spec with which the task was
     /// created.
-    #[must_use]
     pub const fn task_replacement(self) -> TaskReplacementOnLabelChange {
         match self {
             Self::Api => TaskReplacementOnLabelChange::ForcedOnUpdate(|one, other| {

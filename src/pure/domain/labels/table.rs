@@ -31,7 +31,6 @@ macro_rules! label_table {
             }
 
             /// The common prefix of the family's keys, without a final dot.
-            #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$family => $name,)+
@@ -39,7 +38,6 @@ macro_rules! label_table {
             }
 
             /// The definitions of the labels in this label family (the labels with a common prefix).
-            #[must_use]
             pub const fn labels(self) -> &'static [LabelDefinition] {
                 match self {
                     $(Self::$family => &[

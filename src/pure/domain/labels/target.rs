@@ -3,27 +3,21 @@
 /// A kind of object that has labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LabelTarget {
-    /// The label is set on a service.
     Service,
     /// The label is set on a container of a task.
     Container,
     /// A volume, or the volume options of a mount.
     Volume,
-    /// The label is set on a node.
     Node,
     /// The label is set on the cluster object.
     Cluster,
-    /// The label is set on a network.
     Network,
-    /// The label is set on a secret.
     Secret,
-    /// The label is set on a config.
     Config,
 }
 
 impl LabelTarget {
     /// The name of the kind of labelled object, such as service or node, for use in messages.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Service => "service",

@@ -17,7 +17,6 @@ const NAME_PLACEHOLDER: &str = "NAME";
 impl ServiceSpec {
     /// A warning for each `swarm.*` label of the service, its containers and its volumes that has
     /// no effect.
-    #[must_use]
     pub fn label_warnings(&self) -> BTreeSet<String> {
         let containers = || self.task_template.containers();
         let of_service = reserved_keys(&self.labels).map(|key| (key, LabelTarget::Service));
@@ -57,7 +56,6 @@ fn warning(key: &str, target: LabelTarget) -> Option<String> {
 }
 
 /// The known label that an unknown one is probably a misspelling of.
-#[must_use]
 pub fn suggestion(key: &str) -> Option<String> {
     if !key.starts_with(NAMESPACE_PREFIX) || family_declaring(key).is_some() {
         return None;

@@ -89,7 +89,6 @@ impl<'a> SharedNames<'a> {
         self.services.iter().flat_map(|client| self.of(client))
     }
 
-    /// The names that are ambiguous for the service with this name.
     pub fn for_client(&self, service: &str) -> Vec<AmbiguousName<'_>> {
         self.services
             .iter()

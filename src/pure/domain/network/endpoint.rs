@@ -73,9 +73,6 @@ pub type VipPortMappings = BTreeMap<(Protocol, u16), u16>;
 pub const LABEL_PORTS: &str = crate::labels::PORTS;
 
 /// Parses the virtual IP's port mappings from a service's labels.
-///
-/// # Errors
-/// Returns a user-facing message with the expected syntax.
 pub fn vip_port_mappings(labels: &Labels) -> Result<VipPortMappings, String> {
     let text = labels.get(LABEL_PORTS).map_or("", String::as_str);
     let parts = text.split(|c: char| c == ',' || c.is_whitespace()).filter(|it| !it.is_empty());
@@ -168,7 +165,6 @@ impl BalanceAlgorithm {
     pub const LABEL: &str = crate::labels::BALANCE;
 
     /// Parses a value of the service label that selects the load-balancing algorithm.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "round-robin" => Some(Self::RoundRobin),
@@ -212,7 +208,6 @@ impl BalanceAlgorithm {
     }
 
     /// The algorithm of a service with these labels.
-    #[must_use]
     pub fn of(labels: &Labels) -> Self {
         labels.get(Self::LABEL).and_then(|text| Self::parse(text)).unwrap_or_default()
     }
@@ -277,7 +272,6 @@ impl Endpoint {
 impl EndpointSet {
     /// The service's stack; empty if it has none. If the manager did not send it, it follows from the service's name: a stack
     /// file's `web` is named `STACK_web`, and has the alias `web`.
-    #[must_use]
     pub fn stack(&self) -> &str {
         self.stack.as_deref().unwrap_or_else(|| {
             let prefix = |alias: &String| self.name.strip_suffix(alias.as_str())?.strip_suffix('_');
@@ -288,7 +282,6 @@ impl EndpointSet {
 
     /// Computes the incremental update from this endpoint set to `next`. Returns `None` if anything other than the tasks
     /// differs, or if more than half of the tasks differ.
-    #[must_use]
     pub fn change(&self, next: &Self) -> Option<EndpointsChange> {
         let is_same = (self.network, self.service, self.mode, self.vip, self.balance)
             == (next.network, next.service, next.mode, next.vip, next.balance)
@@ -328,7 +321,6 @@ impl EndpointSet {
         })
     }
 
-    /// Applies a change to this set.
     pub fn apply(&mut self, change: &EndpointsChange) {
         let put = change.put.iter().map(|it| it.task);
         let touched: BTreeSet<_> = change.remove.iter().copied().chain(put).collect();

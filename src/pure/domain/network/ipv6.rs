@@ -31,7 +31,6 @@ pub struct DualStackSubnets {
 
 impl Subnet6 {
     /// A unique local subnet (RFC 4193), derived from the cluster's ID and the network's VNI.
-    #[must_use]
     pub fn unique_local(cluster: ClusterId, vni: u32) -> Self {
         let words = cluster.low_bytes();
         let words = words.as_chunks::<4>().0.iter().copied();
@@ -41,13 +40,11 @@ impl Subnet6 {
     }
 
     /// Whether an address is in the subnet.
-    #[must_use]
     pub fn contains(self, addr: Ipv6Addr) -> bool {
         network_address(addr, self.prefix) == self.base
     }
 
     /// Whether two subnets share an address.
-    #[must_use]
     pub fn overlaps(self, other: Self) -> bool {
         self.contains(other.base) || other.contains(self.base)
     }
@@ -62,14 +59,12 @@ impl From<Ipv6Addr> for Subnet6 {
 
 impl DualStackSubnets {
     /// The IPv6 address that an IPv4 address maps to; `None` outside the subnet.
-    #[must_use]
     pub fn ipv6_of(self, addr: Ipv4Addr) -> Option<Ipv6Addr> {
         let offset = u128::from(self.ipv4.offset(addr)?);
         u128::from(self.ipv6.base).checked_add(offset).map(Ipv6Addr::from)
     }
 
     /// The IPv4 address that an IPv6 address maps to.
-    #[must_use]
     pub fn ipv4_of(self, addr: Ipv6Addr) -> Option<Ipv4Addr> {
         let offset = u128::from(addr).checked_sub(u128::from(self.ipv6.base))?;
         self.ipv4.nth(u64::try_from(offset).ok()?)
@@ -85,9 +80,6 @@ impl DualStackSubnets {
     }
 
     /// Checks that the IPv6 subnet is at least as large as the IPv4 subnet.
-    ///
-    /// # Errors
-    /// Returns a user-facing message with the maximum prefix length.
     pub fn check(self) -> Result<(), String> {
         let longest = 96 + self.ipv4.prefix;
         if self.ipv6.prefix > longest {

@@ -42,7 +42,6 @@ pub fn retain_preferred<T>(owners: &mut Vec<NameOwner<'_, T>>, stack: &str) {
 
 /// The template of the host name under which other containers find a service's tasks. That of a one-off task or a canary belongs
 /// to its original.
-#[must_use]
 pub fn published_hostname(spec: &ServiceSpec) -> Option<&str> {
     let template = spec.task_template.container_spec.hostname.as_str();
     Some(template)
@@ -50,7 +49,6 @@ pub fn published_hostname(spec: &ServiceSpec) -> Option<&str> {
 }
 
 /// The host name of a service's tasks in lower case, with `#` for a task's number; `None` if it depends on anything else.
-#[must_use]
 pub fn hostname_pattern(spec: &ServiceSpec) -> Option<String> {
     let template = published_hostname(spec)?.replace(' ', "");
     let pattern = template.replace("{{.Task.Slot}}", NUMBER).replace("{{.Task.Ordinal}}", NUMBER);

@@ -29,7 +29,6 @@ pub const TUNNEL_ADDRESS_RANGES: [(IpAddr, u8); 2] = [
 ];
 
 /// Whether traffic to an address may cross the internet.
-#[must_use]
 pub const fn is_public(ip: IpAddr) -> bool {
     match ip {
         // 100.64.0.0/10 is the shared address space of RFC 6598, which VPNs use.
@@ -50,7 +49,6 @@ pub struct NatEndpoint {
 }
 
 /// The tunnel address of a node behind NAT. Its LAN address may collide with that of a node in another network.
-#[must_use]
 pub fn tunnel_address(node: NodeId, outer: IpAddr) -> IpAddr {
     let id = node.low_bytes();
     let mut tail = [0; 8];
@@ -65,7 +63,6 @@ pub fn tunnel_address(node: NodeId, outer: IpAddr) -> IpAddr {
 }
 
 /// Whether an address was produced by [`tunnel_address`].
-#[must_use]
 pub fn is_tunnel_address(addr: IpAddr) -> bool {
     match addr {
         IpAddr::V4(addr) => addr.octets()[0] & 0xf8 == 0xf0,
@@ -75,7 +72,6 @@ pub fn is_tunnel_address(addr: IpAddr) -> bool {
 
 /// Returns the source address of a node's outbound connections if the node is behind NAT or declares that it accepts no
 /// inbound connections; otherwise `None`.
-#[must_use]
 pub fn nat_address(from: IpAddr, addr: IpAddr, description: &Description) -> Option<IpAddr> {
     let from = from.to_canonical();
     let is_own = match from {
@@ -94,7 +90,6 @@ pub fn nat_address(from: IpAddr, addr: IpAddr, description: &Description) -> Opt
 
 /// Selects the relay for a node behind NAT: a node with the relay label, or else a manager. Load is spread across the
 /// candidates. An unreachable node is chosen only as a last resort, since its relay process may still be running.
-#[must_use]
 pub fn select_relay<'a>(node: NodeId, nodes: impl Iterator<Item = &'a Node>) -> Option<&'a Node> {
     let number = |id: NodeId| u128::from_be_bytes(id.low_bytes());
     let candidates = nodes.filter_map(|it| {
@@ -203,7 +198,6 @@ impl PeerEndpointSelector {
     }
 
     /// Whether the node is reached through a relay.
-    #[must_use]
     pub fn is_relayed(&self) -> bool {
         self.works() && self.candidates.len() > 1 && self.candidates.last().copied() == self.at
     }

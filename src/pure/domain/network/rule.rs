@@ -106,7 +106,6 @@ pub enum PolicyDecision<'r> {
 
 impl PolicyDecision<'_> {
     /// Whether the connection is allowed.
-    #[must_use]
     pub const fn permits(self) -> bool {
         match self {
             Self::Open | Self::SameService => true,
@@ -121,7 +120,6 @@ impl PolicyDecision<'_> {
 ///
 /// The most specific matching rule decides, comparing source, destination and port in this order. Among equally specific
 /// rules, deny wins.
-#[must_use]
 pub fn decide<'r>(
     rules: &'r [NetworkRule],
     (from, to): (ConnectionPeer<'_>, ConnectionPeer<'_>),
@@ -214,7 +212,6 @@ fn contains_subnet(outer: Subnet, inner: Subnet) -> bool {
 
 impl RulePeer {
     /// Whether this selector matches one end of a connection.
-    #[must_use]
     pub fn covers(&self, end: ConnectionPeer<'_>) -> bool {
         match (self, end) {
             (Self::Service(name), ConnectionPeer::Service(other)) => name == other,
@@ -248,10 +245,6 @@ impl RulePeer {
 }
 
 impl NetworkRule {
-    /// Creates a rule.
-    ///
-    /// # Errors
-    /// Returns a user-facing message if the combination of source and destination is invalid.
     pub fn new(
         verdict: RuleVerdict,
         from: RulePeer,
@@ -281,7 +274,6 @@ impl NetworkRule {
     }
 
     /// The service that owns the rule: the destination if it is a service, otherwise the source.
-    #[must_use]
     pub fn owning_service(&self) -> &str {
         match (&self.to, &self.from) {
             (RulePeer::Service(name), _) | (_, RulePeer::Service(name)) => name,
@@ -293,7 +285,6 @@ impl NetworkRule {
     /// Whether the network policy rule could give access to a protected destination, such as a cloud metadata service or
     /// a host's administration port. Each node configures its own protected destinations, so any address and any port of
     /// the hosts may be protected.
-    #[must_use]
     pub fn may_open_guarded_destination(&self) -> bool {
         self.verdict == RuleVerdict::Allow
             && match self.to {
@@ -323,9 +314,6 @@ impl NetworkRule {
 }
 
 /// Parses the rules in a service's labels.
-///
-/// # Errors
-/// Returns the invalid rule and the reason.
 pub fn rules_from_labels(labels: &Labels) -> Result<Vec<NetworkRule>, String> {
     let text = labels.get(LABEL_RULES).map_or("", String::as_str);
     let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty());
@@ -357,9 +345,6 @@ pub fn copy_rules_label(labels: &mut Labels, source: &Labels) {
 }
 
 /// Parses a destination: `db`, `db:5432`, `outside:53/udp`, `192.0.2.0/24:443`.
-///
-/// # Errors
-/// Returns the invalid part.
 pub fn parse_destination(text: &str) -> Result<(RulePeer, Option<RulePort>), String> {
     let Some((peer, port)) = text.split_once(':') else { return Ok((text.parse()?, None)) };
     let wrong = || {

@@ -76,9 +76,6 @@ impl Default for RequestPolicy {
 
 impl TrafficSettings {
     /// Reads a service's settings; `None` if its calls do not go through the reverse proxy.
-    ///
-    /// # Errors
-    /// Returns a message that names the invalid label and the expected value.
     pub fn of(labels: &Labels) -> Result<Option<Self>, String> {
         let http_ports = read_http_ports(labels)?;
         let uses_least_connections =

@@ -39,7 +39,6 @@ pub struct TunnelEndpoint {
 
 impl TunnelEndpoint {
     /// The endpoint of a node that is in no encrypted network yet.
-    #[must_use]
     pub const fn of(key: TunnelKey) -> Self {
         Self {
             key,
@@ -74,7 +73,6 @@ pub enum WireGuardBackend {
 
 impl WireGuardBackend {
     /// A description of the implementation, for display.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Kernel => "WireGuard in the kernel",

@@ -25,7 +25,6 @@ pub struct AssignmentSet {
     /// The objects assigned to the node, such as tasks, secrets and networks, by key. Service endpoints are stored
     /// separately.
     pub items: Arc<BTreeMap<AssignmentItemKey, AssignmentItem>>,
-    /// The endpoints of each service in each network.
     pub endpoints: Table<(NetworkId, ServiceId), EndpointSet>,
 }
 
@@ -104,7 +103,6 @@ pub struct AssignmentDiff {
 
 impl AssignmentItem {
     /// The key under which this object is stored in a node's assignment set.
-    #[must_use]
     pub fn key(&self) -> AssignmentItemKey {
         match self {
             Self::Task(task) => AssignmentItemKey::Task(task.id),
@@ -122,7 +120,6 @@ impl AssignmentItem {
     }
 
     /// Whether two items are equal; shared items are compared by pointer first.
-    #[must_use]
     pub fn same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Task(a), Self::Task(b)) => Arc::ptr_eq(a, b) || a == b,
@@ -140,13 +137,11 @@ impl AssignmentItem {
 
 impl AssignmentSet {
     /// Creates an empty assignment set at a Raft log position.
-    #[must_use]
     pub fn at(position: Position) -> Self {
         Self { position, ..Self::default() }
     }
 
     /// Builds a set from items; a later item replaces an earlier one with the same key. Sorted input is fastest.
-    #[must_use]
     pub fn of(position: Position, items: impl IntoIterator<Item = AssignmentItem>) -> Self {
         let mut endpoints = Table::default();
         let keep = |item| match item {
@@ -202,7 +197,6 @@ impl AssignmentSet {
     }
 
     /// Finds a task by ID among the objects assigned to this node.
-    #[must_use]
     pub fn task(&self, id: TaskId) -> Option<&Arc<Task>> {
         match self.items.get(&AssignmentItemKey::Task(id)) {
             Some(AssignmentItem::Task(task)) => Some(task),
@@ -211,7 +205,6 @@ impl AssignmentSet {
     }
 
     /// The spec version that a task runs.
-    #[must_use]
     pub fn spec(&self, service: ServiceId, number: VersionNumber) -> Option<&Arc<SpecVersion>> {
         match self.items.get(&AssignmentItemKey::SpecVersion(service, number)) {
             Some(AssignmentItem::SpecVersion(version)) => Some(version),
@@ -220,7 +213,6 @@ impl AssignmentSet {
     }
 
     /// Finds a secret by ID among the objects assigned to this node.
-    #[must_use]
     pub fn secret(&self, id: SecretId) -> Option<&Arc<Secret>> {
         match self.items.get(&AssignmentItemKey::Secret(id)) {
             Some(AssignmentItem::Secret(secret)) => Some(secret),
@@ -238,7 +230,6 @@ impl AssignmentSet {
     }
 
     /// Finds a config by ID among the objects assigned to this node.
-    #[must_use]
     pub fn config(&self, id: ConfigId) -> Option<&Arc<Config>> {
         match self.items.get(&AssignmentItemKey::Config(id)) {
             Some(AssignmentItem::Config(config)) => Some(config),
@@ -274,7 +265,6 @@ impl AssignmentSet {
         })
     }
 
-    /// The gateways of all nodes in a network.
     pub fn gateways_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<NetworkNode>> {
         let [first, last] =
             [NodeId::MIN, NodeId::MAX].map(|end| AssignmentItemKey::NetworkNode(network, end));
@@ -285,7 +275,6 @@ impl AssignmentSet {
     }
 
     /// A node's gateway in a network.
-    #[must_use]
     pub fn network_node(&self, network: NetworkId, node: NodeId) -> Option<&Arc<NetworkNode>> {
         match self.items.get(&AssignmentItemKey::NetworkNode(network, node)) {
             Some(AssignmentItem::NetworkNode(part)) => Some(part),
@@ -294,7 +283,6 @@ impl AssignmentSet {
     }
 
     /// Finds a cluster node's overlay network addresses and tunnel keys by node ID.
-    #[must_use]
     pub fn peer(&self, node: NodeId) -> Option<&Arc<OverlayPeer>> {
         match self.items.get(&AssignmentItemKey::Peer(node)) {
             Some(AssignmentItem::Peer(peer)) => Some(peer),
@@ -327,7 +315,6 @@ impl AssignmentSet {
     }
 
     /// Computes the diff that turns this set into `next`.
-    #[must_use]
     pub fn diff(&self, next: &Self) -> AssignmentDiff {
         if std::ptr::eq(self, next) {
             return AssignmentDiff {
@@ -364,7 +351,6 @@ impl AssignmentSet {
     }
 
     /// Converts the whole assignment set to a diff that replaces everything.
-    #[must_use]
     pub fn complete(&self) -> AssignmentDiff {
         let endpoints = self.endpoints.values().cloned().map(AssignmentItem::Endpoints);
         AssignmentDiff {
@@ -377,9 +363,6 @@ impl AssignmentSet {
     }
 
     /// Checks that [`Self::apply`] can apply a diff.
-    ///
-    /// # Errors
-    /// The same as [`Self::apply`].
     pub fn check(&self, diff: &AssignmentDiff) -> Result<(), DiffOutOfSequence> {
         let expected = diff.from.is_none_or(|from| from == self.position);
         let is_known =
@@ -390,11 +373,9 @@ impl AssignmentSet {
         Ok(())
     }
 
-    /// Applies an incremental update to this set of objects assigned to a node.
-    ///
-    /// # Errors
-    /// Fails, leaving the set unchanged, if the diff starts at a Raft log position other than this set's, ends at an
-    /// earlier position, or changes endpoints that are not in the set.
+    /// Applies an incremental update to this set of objects assigned to a node. Fails, leaving the set unchanged, if the diff
+    /// starts at a Raft log position other than this set's, ends at an earlier position, or changes endpoints that are not in
+    /// the set.
     pub fn apply(&mut self, diff: AssignmentDiff) -> Result<(), DiffOutOfSequence> {
         self.check(&diff)?;
         if diff.from.is_none() {
@@ -415,9 +396,6 @@ impl AssignmentSet {
     }
 
     /// Returns the node's assignment set as it is after an incremental update is applied.
-    ///
-    /// # Errors
-    /// The same as [`Self::apply`].
     pub fn after(mut self, diff: AssignmentDiff) -> Result<Self, DiffOutOfSequence> {
         self.apply(diff)?;
         Ok(self)
@@ -426,7 +404,6 @@ impl AssignmentSet {
 
 impl AssignmentDiff {
     /// Whether the diff changes nothing except the Raft log position.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         let is_same = self.put.is_empty() && self.remove.is_empty() && self.endpoints.is_empty();
         self.from.is_some() && is_same

@@ -8,9 +8,6 @@ use crate::labels::{BUILDER, BUILDER_CACHE_MB};
 pub const DEFAULT_BUILD_CACHE_BYTES: u64 = 5_000_000_000;
 
 /// Returns the size to which the build cache of a node with these labels is pruned.
-///
-/// # Errors
-/// Names the invalid label.
 pub fn build_cache_bytes(labels: &Labels) -> Result<u64, String> {
     let Some(text) = labels.get(BUILDER_CACHE_MB) else { return Ok(DEFAULT_BUILD_CACHE_BYTES) };
     let megabytes = text.parse::<u32>().map_err(|_| {
@@ -30,7 +27,6 @@ pub enum BuildNetwork {
 
 impl Node {
     /// Returns the network of this node's builds; `None` unless an admin has chosen the node to build images.
-    #[must_use]
     pub fn build_network(&self) -> Option<BuildNetwork> {
         match self.spec.labels.get(BUILDER)?.as_str() {
             "true" => Some(BuildNetwork::Bridge),

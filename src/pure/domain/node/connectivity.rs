@@ -43,7 +43,6 @@ impl ConnectivityFailures {
     pub const MAX_PEERS: usize = 32;
 
     /// Whether all checks pass.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.backends.is_empty()
             && self.peers.is_empty()
@@ -107,7 +106,6 @@ pub const INNER_VXLAN_PORT_OFFSET: u16 = 3;
 
 impl OverlayTransport {
     /// Returns the protocol's UDP port in a cluster with this data path port.
-    #[must_use]
     pub const fn udp_port(self, data_path_port: u16) -> u16 {
         match self {
             Self::Vxlan => data_path_port,
@@ -137,7 +135,6 @@ pub struct ProxyStatus {
 }
 
 /// Formats the first few items of a list, and counts the others.
-#[must_use]
 pub fn abbreviated_list(items: &[String]) -> String {
     const MAX_LISTED: usize = 8;
     match items.split_at_checked(MAX_LISTED) {

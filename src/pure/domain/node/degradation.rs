@@ -22,19 +22,16 @@ pub enum DegradationKind {
 
 impl Description {
     /// The kind of the node's fault; `None` if it is not degraded. A fault of an unknown kind makes it unusable.
-    #[must_use]
     pub fn degradation(&self) -> Option<DegradationKind> {
         (!self.degraded.is_empty()).then(|| self.degraded_kind.unwrap_or(DegradationKind::Unusable))
     }
 
     /// Whether the node has no fault, or only a shortage.
-    #[must_use]
     pub fn can_start_tasks(&self) -> bool {
         matches!(self.degradation(), None | Some(DegradationKind::Shortage))
     }
 
     /// Describes the fault and its effect, as the rest of a sentence about the node; `None` if it is not degraded.
-    #[must_use]
     pub fn degradation_message(&self) -> Option<String> {
         Some(format!("{}: {}", self.degradation()?.effect(), self.degraded))
     }
@@ -42,7 +39,6 @@ impl Description {
 
 impl DegradationKind {
     /// The effect of the fault, as the rest of a sentence about the node.
-    #[must_use]
     pub const fn effect(self) -> &'static str {
         match self {
             Self::Shortage => "gets only tasks that can run nowhere else",
@@ -53,31 +49,26 @@ impl DegradationKind {
 
 impl Node {
     /// The kind of fault that the node has last reported; `None` if it is not degraded.
-    #[must_use]
     pub fn degradation(&self) -> Option<DegradationKind> {
         self.description.as_ref()?.degradation()
     }
 
     /// Whether the node has last reported that its container engine does not respond.
-    #[must_use]
     pub fn has_lost_engine(&self) -> bool {
         self.degradation() == Some(DegradationKind::NoEngine)
     }
 
     /// Whether the node has last reported that its host is shutting down.
-    #[must_use]
     pub fn is_shutting_down(&self) -> bool {
         self.degradation() == Some(DegradationKind::ShuttingDown)
     }
 
     /// Whether the node is short of a resource, and so is the last choice for a task or a volume.
-    #[must_use]
     pub fn has_shortage(&self) -> bool {
         self.degradation() == Some(DegradationKind::Shortage)
     }
 
     /// Whether the node accepts new tasks, if only as the last choice: it is active, reachable and can start them.
-    #[must_use]
     pub fn takes_tasks(&self) -> bool {
         self.spec.availability == Availability::Active
             && self.status.reachability == Reachability::Reachable
@@ -85,7 +76,6 @@ impl Node {
     }
 
     /// Whether the node takes tasks and is short of nothing, so that a task that works may be given up for one there.
-    #[must_use]
     pub fn takes_tasks_without_shortage(&self) -> bool {
         self.takes_tasks() && !self.has_shortage()
     }

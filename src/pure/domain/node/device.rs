@@ -64,7 +64,6 @@ impl Device {
     ///
     /// Sharing only some device nodes is not enough: the partitions of a GPU share its main node, and some vendors list
     /// one control node with every device.
-    #[must_use]
     pub fn contains(&self, other: &Self) -> bool {
         let is_same_kind = self.source == other.source && self.kind == other.kind;
         is_same_kind && (self.name == other.name || self.is_all())
@@ -72,13 +71,11 @@ impl Device {
     }
 
     /// Whether two tasks that hold these two names would use the same hardware.
-    #[must_use]
     pub fn conflicts_with(&self, other: &Self) -> bool {
         self.contains(other) || other.contains(self)
     }
 
     /// Whether this is the CDI name for every device of its kind.
-    #[must_use]
     pub fn is_all(&self) -> bool {
         self.source == DeviceSource::Cdi && self.name == ALL_DEVICES
     }
@@ -92,7 +89,6 @@ impl fmt::Display for Device {
 
 /// Returns a node's named generic resources as devices. A GPU that is also a CDI device gets the device nodes of that
 /// device, so that the two are not assigned to different tasks. Docker's manual names GPUs by a prefix of their UUID.
-#[must_use]
 pub fn named_generic_resources(resources: &Resources, cdi: &[Device]) -> Vec<Device> {
     let device = |resource: &GenericResource| {
         let GenericResource::Named { kind, value } = resource else { return None };
@@ -110,7 +106,6 @@ pub fn named_generic_resources(resources: &Resources, cdi: &[Device]) -> Vec<Dev
 
 /// Returns the generic resources that a container has on its node, as Docker Swarm lists them: the names that were
 /// assigned, and the requested number for each kind that the node only counts.
-#[must_use]
 pub fn granted_generic_resources<'a>(
     assigned: impl Iterator<Item = &'a Device>,
     requested: Option<&Reservations>,

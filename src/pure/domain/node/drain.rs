@@ -36,7 +36,6 @@ pub enum TaskRelocationOutcome {
 
 /// Returns the reason why the replacement for a task is not running: no node is suitable, or its attempts fail.
 /// `attempts` has the state and the error of each newer task of the same slot, oldest first.
-#[must_use]
 pub fn replacement_failure<'a>(attempts: &[(TaskState, &'a str)]) -> Option<&'a str> {
     let is_failed = |state| matches!(state, TaskState::Failed | TaskState::Rejected);
     let (state, error) = *attempts.last()?;
@@ -60,7 +59,6 @@ pub struct RemainingManagerCounts {
 
 impl RemainingManagerCounts {
     /// Whether the other managers can elect a leader.
-    #[must_use]
     pub const fn have_quorum(self) -> bool {
         self.reachable_others > self.total / 2
     }
@@ -68,7 +66,6 @@ impl RemainingManagerCounts {
 
 /// Returns the message for a node that a drain has emptied, with a warning if the other managers have no quorum without
 /// the node. `managers` is `None` for a worker.
-#[must_use]
 pub fn drained_message(node: &str, managers: Option<RemainingManagerCounts>) -> String {
     match managers.filter(|it| !it.have_quorum()) {
         Some(RemainingManagerCounts { total, .. }) => format!(
@@ -80,14 +77,11 @@ pub fn drained_message(node: &str, managers: Option<RemainingManagerCounts>) -> 
     }
 }
 
-/// Returns the message for a drained node that is down.
-#[must_use]
 pub fn down_message(node: &str) -> String {
     format!("{node} is down: its tasks are rescheduled on other nodes")
 }
 
 /// Returns the message for tasks that keep running because their replacements cannot start, for the given reasons.
-#[must_use]
 pub fn blocked_replacement_message(reasons: &str) -> String {
     format!(
         "a replacement must run first, and none can start elsewhere: {reasons}; add capacity, or start \

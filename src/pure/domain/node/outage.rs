@@ -34,20 +34,17 @@ impl SilentNodeProbe {
 
 impl Node {
     /// The results of this node's probes of silent nodes, according to its latest report.
-    #[must_use]
     pub fn silent_node_probes(&self) -> &[SilentNodeProbe] {
         self.description.as_ref().map_or(&[], |it| it.connectivity.silent_nodes.as_slice())
     }
 
     /// Whether the node is down without having said that its containers stop, so that they may well be running.
-    #[must_use]
     pub fn is_silent(&self) -> bool {
         self.status.reachability == Reachability::Unreachable
             && self.status.reason() != Some(UnreachableReason::Left)
     }
 
     /// The node's hold, unless an admin has overridden it by draining the node. It may have expired.
-    #[must_use]
     pub fn replacement_hold(&self) -> Option<ReplacementHold> {
         self.status
             .hold

@@ -28,9 +28,7 @@ pub struct PortCheckRequest {
 pub struct PortProbe {
     /// The number that identifies the probe among those of all hosts.
     pub id: usize,
-    /// The protocol of the probed port.
     pub protocol: PortProtocol,
-    /// The probed address and port.
     pub destination: SocketAddr,
 }
 

@@ -43,7 +43,6 @@ pub enum ImageKeepReason {
 
 impl ImageKeepReason {
     /// Returns the name of the reason in the API.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Container => "container",
@@ -57,7 +56,6 @@ impl ImageKeepReason {
 impl StoredImage {
     /// The reason to keep the image on its node; `None` if it can be pruned. `containers` holds the image names or IDs of
     /// the node's containers, and `pulled` is the node's record of pulls.
-    #[must_use]
     pub fn keep_reason(
         &self,
         containers: &BTreeSet<&str>,
@@ -83,7 +81,6 @@ impl StoredImage {
 
     /// Whether the engine's metadata cannot tell if the image was pulled or built locally, so that the node's own record
     /// of pulled images is needed. This is the case with the containerd image store.
-    #[must_use]
     pub fn needs_pull_record(&self) -> bool {
         self.digests().iter().any(|digest| digest.ends_with(&self.id))
     }
@@ -97,7 +94,6 @@ impl StoredImage {
     }
 
     /// The image's names in the form `repository:tag`.
-    #[must_use]
     pub fn tags(&self) -> Vec<&str> {
         without_placeholder(self.repo_tags.as_deref(), "<none>:<none>")
     }

@@ -26,7 +26,6 @@ pub enum UnreachableReason {
 
 impl NodeStatus {
     /// Parses the status message. Returns `None` if it is empty or unknown to this release.
-    #[must_use]
     pub fn reason(&self) -> Option<UnreachableReason> {
         match self.message.as_str() {
             HEARTBEAT_FAILURE => Some(UnreachableReason::HeartbeatFailure),

@@ -131,7 +131,6 @@ pub struct RouteTraffic {
 
 impl RouteTraffic {
     /// The number of requests.
-    #[must_use]
     pub fn requests(&self) -> u64 {
         self.statuses.iter().sum()
     }
@@ -186,7 +185,6 @@ pub struct Disk {
 
 impl Disk {
     /// The used share in percent, rounded up as in `df`.
-    #[must_use]
     pub const fn percent(&self) -> u64 {
         let (taken, size) = (self.size.saturating_sub(self.free), self.size);
         if size == 0 { 0 } else { taken.saturating_mul(100).div_ceil(size) }
@@ -243,7 +241,6 @@ impl UsageTotals {
     }
 
     /// Sums the totals per service and set of labels.
-    #[must_use]
     pub fn sum(service_totals: impl IntoIterator<Item = Self>) -> Vec<Self> {
         let mut sums: BTreeMap<(String, Labels), Self> = BTreeMap::new();
         for totals in service_totals {
@@ -314,7 +311,6 @@ pub enum UsageReportKind {
 
 impl UsageQuery {
     /// Downsamples readings, given in time order, to one per step plus the last one, with averages over the steps.
-    #[must_use]
     pub fn downsample(&self, readings: Vec<NodeUsage>) -> Vec<NodeUsage> {
         let mut kept: Vec<NodeUsage> = Vec::new();
         let count = readings.len();

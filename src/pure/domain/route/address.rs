@@ -17,9 +17,6 @@ pub struct RouteAddress {
 
 impl RouteAddress {
     /// Parses a route address of the form `[http://|https://]HOST[/PATH]`.
-    ///
-    /// # Errors
-    /// Returns a user-facing message with the expected syntax.
     pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if text.contains(char::is_whitespace) || text.contains(',') {
@@ -52,7 +49,6 @@ impl RouteAddress {
     }
 
     /// The rule that matches this address.
-    #[must_use]
     pub fn rule(&self) -> RouteRule {
         let host = RouteRule::Host(self.host.clone());
         if self.path.is_empty() {

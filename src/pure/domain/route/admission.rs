@@ -29,9 +29,6 @@ pub struct RouteChangeByDeployer<'a> {
 impl RouteChangeByDeployer<'_> {
     /// Validates a deployer's change to a service's routing labels. Problems that the service already had are accepted,
     /// so that it can still be updated.
-    ///
-    /// # Errors
-    /// Names the host name or label, its owner, and the next step.
     pub fn check(&self) -> Result<(), String> {
         let new = RoutedService::new(self.service, self.labels);
         let present = RoutedServices::new(self.present.iter().map(|(name, it)| (&**name, it)));

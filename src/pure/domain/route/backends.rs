@@ -10,7 +10,6 @@ pub const DEFAULT_BACKEND_PORT: u16 = 80;
 impl RouteTable {
     /// Returns the ports on which the tasks of each service must listen; `None` stands for the port that a task's image
     /// exposes. Routes that redirect are left out, because users of Traefik give them a placeholder port.
-    #[must_use]
     pub fn backend_ports(&self) -> BTreeMap<&str, BTreeSet<Option<u16>>> {
         let mut ports: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for route in self.routes.iter().filter(|route| !may_only_redirect(route)) {

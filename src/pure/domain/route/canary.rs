@@ -24,7 +24,6 @@ impl Canary {
         labels.get(CANARY)?.parse().ok()
     }
 
-    /// Writes the canary label.
     pub fn write(&self, labels: &mut Labels) {
         labels.insert(CANARY.to_owned(), self.to_string());
     }
@@ -49,9 +48,6 @@ impl fmt::Display for Canary {
 }
 
 /// Parses a traffic share such as `10%`.
-///
-/// # Errors
-/// Fails unless the share is from 1% to 99%.
 pub fn percent(text: &str) -> Result<u32, String> {
     let number = text.strip_suffix('%').and_then(|it| it.trim().parse().ok());
     number
@@ -86,7 +82,6 @@ pub(super) fn add_to_pools(table: &mut RouteTable, service: &str, canary: &Canar
 
 /// Computes the per-task load-balancing weights of a service and of its canary that split the traffic as requested. The
 /// two weights are never equal, because the reverse proxy uses the weight to keep a client on the same side of the split.
-#[must_use]
 pub fn weights(percent: u32, tasks: usize, canaries: usize) -> (u32, u32) {
     let each = |share: u32, count: usize| {
         let count = u32::try_from(count).unwrap_or(u32::MAX).max(1);

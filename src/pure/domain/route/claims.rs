@@ -25,7 +25,6 @@ pub enum RouteLabelAuthorRole {
 
 impl RouteLabelAuthorRole {
     /// The role with which an account deploys a service spec, which is recorded as the author of its routing labels.
-    #[must_use]
     pub fn of(account: &Account, spec: &ServiceSpec) -> Self {
         if account.is_admin() {
             Self::Admin
@@ -37,7 +36,6 @@ impl RouteLabelAuthorRole {
     }
 
     /// Whether the routing labels count as written by an admin, and may therefore refer to other stacks.
-    #[must_use]
     pub const fn is_admin(self) -> bool {
         matches!(self, Self::Unrecorded | Self::Admin)
     }

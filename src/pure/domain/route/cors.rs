@@ -5,10 +5,8 @@ use super::labels::RoutingLabelGroup;
 use super::middleware::is_valid_header;
 use super::rule::pattern;
 
-/// Parses the CORS settings of a middleware and removes them from its unparsed label settings; `None` if there are none.
-///
-/// # Errors
-/// Fails on an invalid value, so that other origins never get more access than intended.
+/// Parses the CORS settings of a middleware and removes them from its unparsed label settings; `None` if there are none. Fails
+/// on an invalid value, so that other origins never get more access than intended.
 pub(super) fn read(own: &mut RoutingLabelGroup) -> Result<Option<CorsPolicy>, String> {
     let has = |it: &String| it.starts_with("accesscontrol");
     if !own.0.keys().any(has) {

@@ -18,9 +18,6 @@ pub const DASHBOARD_SERVICE: &str = "(dashboard)";
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Parses the host name at which the dashboard is to be published, and returns it in lower case.
-///
-/// # Errors
-/// Returns a message for users if the text is not a single host name that can have a certificate.
 pub fn parse_host(text: &str) -> Result<String, String> {
     let address = RouteAddress::parse(text).ok();
     let address = address.filter(|it| it.https && it.path.is_empty() && !it.host.contains('*'));
@@ -33,14 +30,12 @@ pub fn parse_host(text: &str) -> Result<String, String> {
 }
 
 /// Returns the routing labels that stand for the dashboard at a host name.
-#[must_use]
 pub fn labels(host: &str) -> Labels {
     [(ROUTE.to_owned(), host.to_owned())].into()
 }
 
 impl RouteTable {
     /// Returns a service that would lose a route if the dashboard were published at a host name.
-    #[must_use]
     pub fn service_at_host(&self, host: &str) -> Option<&str> {
         let routes = self.routes.iter().filter(|route| route.service != DASHBOARD_SERVICE);
         let mut routes = routes.filter(|it| host_owners::hosts_of_rule(&it.rule).contains(host));

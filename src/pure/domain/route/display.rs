@@ -6,7 +6,6 @@ use super::{Route, RouteRule};
 
 impl Route {
     /// The addresses that the route matches, such as `shop.example.com/api`, or its rule if that is not a plain address.
-    #[must_use]
     pub fn display_addresses(&self) -> Vec<String> {
         rule_addresses(&self.rule).unwrap_or_else(|| vec![self.rule.to_string()])
     }

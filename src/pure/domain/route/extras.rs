@@ -118,9 +118,6 @@ fn headers(
 }
 
 /// Parses the PROXY protocol version that the tasks expect.
-///
-/// # Errors
-/// Fails unless the value is 1 or 2.
 pub(super) fn proxy_protocol(
     settings: &mut RoutingLabelGroup,
 ) -> Result<Option<ProxyProtocolVersion>, String> {

@@ -15,10 +15,8 @@ use super::{
 use crate::Labels;
 use crate::labels::SHARED;
 
-/// Parses the settings of Traefik's `forwardauth` middleware and removes them from the unparsed label settings.
-///
-/// # Errors
-/// Fails on invalid or unsupported settings, since ignoring them could admit unauthenticated clients.
+/// Parses the settings of Traefik's `forwardauth` middleware and removes them from the unparsed label settings. Fails on
+/// invalid or unsupported settings, since ignoring them could admit unauthenticated clients.
 pub(super) fn read(own: &mut RoutingLabelGroup) -> Result<ForwardAuth, String> {
     let address = own.take("address").filter(|it| !it.is_empty());
     let mut auth = parse(&address.ok_or("its forwardauth.address is missing")?)?;
@@ -54,9 +52,6 @@ pub(super) fn read(own: &mut RoutingLabelGroup) -> Result<ForwardAuth, String> {
 }
 
 /// Parses the URL of an auth service.
-///
-/// # Errors
-/// Returns a message with the expected syntax.
 pub(super) fn parse(address: &str) -> Result<ForwardAuth, String> {
     let bad =
         || format!("{address} is not a URL such as http://authelia:9091/api/authz/forward-auth");
@@ -103,9 +98,6 @@ pub fn unrouted_auth_services(services: &[(&str, &Labels)]) -> Vec<(String, u16)
 impl ForwardAuth {
     /// Resolves the host of the forward auth URL to a service name. Short names are resolved relative to `near`, the
     /// service whose label contains the URL.
-    ///
-    /// # Errors
-    /// Fails if the reverse proxy cannot reach the host.
     pub(super) fn resolve_service(
         &mut self,
         all: &RoutedServices<'_>,
@@ -130,14 +122,12 @@ impl ForwardAuth {
     }
 
     /// The host of the auth URL, without its port.
-    #[must_use]
     pub fn name(&self) -> &str {
         self.host.split(':').next().unwrap_or_default()
     }
 
     /// The name of the forward auth service's backend pool; `None` if the auth URL is served by one of the reverse
     /// proxy's ordinary routes.
-    #[must_use]
     pub fn pool(&self) -> Option<String> {
         let scheme = if self.scheme == BackendScheme::Https { "https" } else { "http" };
         self.service.as_ref().map(|service| format!("{scheme}://{service}:{}", self.port))

@@ -36,17 +36,14 @@ pub struct PoolHealthCheck {
 
 impl PoolHealthCheck {
     /// Whether a task that responds with this status is healthy.
-    #[must_use]
     pub fn accepts(&self, status: u16) -> bool {
         self.status.map_or_else(|| (200..400).contains(&status), |expected| status == expected)
     }
 }
 
 /// Parses the health check in a backend pool's label settings, and removes the settings that it has used. Settings that
-/// have no effect are left for later reporting.
-///
-/// # Errors
-/// Fails if the check is invalid or unsupported. The pool then has no check, because no task might pass a different one.
+/// have no effect are left for later reporting. Fails if the check is invalid or unsupported. The pool then has no check,
+/// because no task might pass a different one.
 pub(super) fn health_check(
     pool: &mut RoutingLabelGroup,
 ) -> Result<Option<PoolHealthCheck>, String> {

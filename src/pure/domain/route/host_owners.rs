@@ -40,7 +40,6 @@ pub(super) fn claimed_hosts(service: &str, labels: &Labels) -> BTreeSet<String> 
 /// Computes a service's rank for each host name in its new routing labels. When several stacks request a host name, the
 /// one with the lowest rank owns it. A name that the service's stack already uses keeps its rank, and a new name ranks
 /// last. `present` holds the routing labels of all services before the change.
-#[must_use]
 pub fn host_ranks(
     service: &str,
     labels: &Labels,

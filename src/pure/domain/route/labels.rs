@@ -29,9 +29,6 @@ impl RoutingLabelGroup {
     }
 
     /// Removes and parses a numeric setting.
-    ///
-    /// # Errors
-    /// Fails if the value is not a number.
     pub(super) fn take_number<T: std::str::FromStr>(
         &mut self,
         name: &str,
@@ -41,9 +38,6 @@ impl RoutingLabelGroup {
     }
 
     /// Removes and parses a duration (`1m30s`, or seconds), in milliseconds.
-    ///
-    /// # Errors
-    /// Fails if the value is not a duration.
     pub(super) fn take_millis(&mut self, name: &str) -> Result<Option<u64>, String> {
         let Some(text) = self.take(name).filter(|text| !text.is_empty()) else { return Ok(None) };
         let bad = || format!("{name} is not a duration such as 10s: {text}");

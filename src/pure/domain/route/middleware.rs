@@ -7,11 +7,8 @@ use super::rule::{is_range, pattern};
 use super::{Middleware, cors, error_pages, forward_auth};
 
 /// Builds the reverse proxy middlewares that the labels of one named Traefik middleware define. Label settings that have
-/// no effect are not consumed, so that they can be reported.
-///
-/// # Errors
-/// Fails if the middleware is invalid or unsupported. A route must not be served without it, since it may restrict
-/// access.
+/// no effect are not consumed, so that they can be reported. Fails if the middleware is invalid or unsupported. A route must
+/// not be served without it, since it may restrict access.
 pub(super) fn build(settings: &mut RoutingLabelGroup) -> Result<Vec<Middleware>, String> {
     let kinds = settings.0.keys().map(|key| key.split('.').next().unwrap_or_default().to_owned());
     let mut kinds: Vec<String> = kinds.collect();
@@ -47,9 +44,6 @@ pub(super) fn report_unused(settings: &RoutingLabelGroup, notes: &mut LabelDiagn
 }
 
 /// Validates a `name:hash` entry for Basic authentication.
-///
-/// # Errors
-/// Returns a message with the expected syntax.
 pub(super) fn check_user(user: &str) -> Result<(), String> {
     let (name, hash) = user.split_once(':').unwrap_or((user, ""));
     let known = ["$apr1$", "$2a$", "$2b$", "$2x$", "$2y$", "$1$", "{SHA}"];

@@ -18,7 +18,6 @@ pub enum TraefikLabelOwner {
 
 impl TraefikLabelOwner {
     /// The labels of a service that configure the built-in reverse proxy; empty if there are none.
-    #[must_use]
     pub fn routing_labels(self, labels: &Labels) -> Labels {
         let counts = |name: &str| {
             let is_traefiks = name.get(..8).is_some_and(|it| it.eq_ignore_ascii_case("traefik."));
@@ -30,7 +29,6 @@ impl TraefikLabelOwner {
     }
 
     /// Whether a service with this spec and number of replicas keeps a Traefik running.
-    #[must_use]
     pub fn runs_traefik(spec: &ServiceSpec, replicas: Option<u64>) -> bool {
         replicas != Some(0)
             && !spec.mode.is_job()
@@ -39,7 +37,6 @@ impl TraefikLabelOwner {
 
     /// Whether a container runs Traefik: by its image, whatever registry that comes from, or by the
     /// flags that tell Traefik to read labels.
-    #[must_use]
     pub fn is_traefik(container: &ContainerSpec) -> bool {
         let reads = ["--providers.swarm", "--providers.docker"];
         let mut words = container.command.iter().chain(&container.args);

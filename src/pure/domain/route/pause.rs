@@ -31,7 +31,6 @@ pub struct HostPause {
 }
 
 impl HostPause {
-    /// # Errors
     /// Names the invalid range.
     pub fn check(&self) -> Result<(), String> {
         if self.allow.len() > MAX_ALLOWED_RANGES {
@@ -45,7 +44,6 @@ impl HostPause {
     }
 
     /// Says what the pause of a host name does, and how to end it.
-    #[must_use]
     pub fn describe(&self, host: &str) -> String {
         let clients = match self.allow.as_slice() {
             [] => "all clients".to_owned(),
@@ -59,9 +57,6 @@ impl HostPause {
 }
 
 /// Parses the host name to pause or resume, which may have a scheme as in the list of routes.
-///
-/// # Errors
-/// Fails if the text is not a host name or a wildcard.
 pub fn parse_host(text: &str) -> Result<String, String> {
     match RouteAddress::parse(text) {
         Ok(RouteAddress { host, path, .. }) if path.is_empty() => Ok(host),
@@ -102,7 +97,6 @@ pub(super) fn add_to_routes(table: &mut RouteTable, services: &RoutedServices<'_
 
 impl RouteTable {
     /// Returns the paused wildcard whose route serves a host name, if there is one.
-    #[must_use]
     pub fn paused_wildcard_over(&self, host: &str) -> Option<String> {
         let is_paused = |wildcard: &String| {
             self.routes_at_host(host).iter().any(|it| it.paused.contains_key(wildcard))
@@ -111,7 +105,6 @@ impl RouteTable {
     }
 
     /// Returns the routes that name a host, or else those that name its wildcard.
-    #[must_use]
     pub fn routes_at_host(&self, host: &str) -> Vec<&Route> {
         let naming = |name: &str| -> Vec<_> {
             self.routes.iter().filter(|it| hosts_of_rule(&it.rule).contains(name)).collect()

@@ -35,9 +35,6 @@ impl ProxySpec {
     pub const OFF: &str = crate::labels::FRONT_OFF;
 
     /// Validates the settings.
-    ///
-    /// # Errors
-    /// Returns the invalid field and the reason.
     pub fn check(&self) -> Result<(), (&'static str, String)> {
         let lists = [
             ("Front.TrustedProxies", &self.trusted_proxies),

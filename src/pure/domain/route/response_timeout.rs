@@ -15,9 +15,6 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Parses the value of the label that sets a route's response timeout.
-///
-/// # Errors
-/// Returns a message with the expected syntax and range.
 pub(super) fn parse(text: &str) -> Result<Duration, String> {
     let timeout = DurationSyntax::Extended.parse(text.trim()).ok();
     timeout

@@ -9,9 +9,6 @@ use super::RouteRule;
 const MAX_DEPTH: usize = 16;
 
 /// Parses a routing rule in Traefik's syntax.
-///
-/// # Errors
-/// Returns a user-facing description of the syntax error.
 pub(super) fn parse(text: &str) -> Result<RouteRule, String> {
     let mut parser = RuleParser { rest: text, depth: 0 };
     let rule = parser.any()?;
@@ -43,9 +40,6 @@ pub(super) fn is_range(text: &str) -> bool {
 }
 
 /// Validates a regular expression, so that errors are reported to its author.
-///
-/// # Errors
-/// Fails if the syntax is invalid or uses features that Go lacks, such as `(?=…)`.
 pub fn pattern(text: String) -> Result<String, String> {
     match regex_automata::util::syntax::parse(&text) {
         Ok(_) => Ok(text),

@@ -15,7 +15,6 @@ use crate::Labels;
 use crate::collections::{CollectMap as _, DynSort as _};
 
 /// Whether a service has labels that configure the reverse proxy. This is fast, since it runs for every changed service.
-#[must_use]
 pub fn has_routing_labels(labels: &Labels) -> bool {
     let is_traefiks = |label: &String| traefik::key(label).is_some();
     let is_native = |label: &String| label.starts_with(native::ROUTE);

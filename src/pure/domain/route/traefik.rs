@@ -111,7 +111,6 @@ impl<'a> TraefikDefinitions<'a> {
         }
     }
 
-    /// Adds the routes to the table.
     pub(super) fn add_to(mut self, table: &mut RouteTable) {
         let routers = std::mem::take(&mut self.routers);
         for router in routers.iter() {

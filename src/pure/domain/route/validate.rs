@@ -11,9 +11,6 @@ use crate::access::NO_LABELS;
 
 /// Validates the `swarm.route` labels that a service will have. Errors that the service already had are accepted, so that
 /// it can still be scaled and updated. References to other services are accepted too, because those may be created later.
-///
-/// # Errors
-/// Returns each label with a new error, and the expected value.
 pub fn check_route_labels(wanted: &Labels, before: Option<&Labels>) -> Result<(), String> {
     let mut found = label_errors(wanted);
     if let Some(before) = before.filter(|_| !found.is_empty()) {

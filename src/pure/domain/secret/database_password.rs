@@ -23,13 +23,11 @@ enum PasswordSource<'a> {
 }
 
 /// Warns if a service is a database that keeps its password although the secret with this name gets a new value.
-#[must_use]
 pub fn warning_for_secret(spec: &ServiceSpec, secret: &str) -> Option<String> {
     warning(spec, |name| source(spec, name) == Some(PasswordSource::Secret(secret)))
 }
 
 /// Warns if a service is a database that keeps its password although its next spec has another one.
-#[must_use]
 pub fn warning_for_update(current: &ServiceSpec, next: &ServiceSpec) -> Option<String> {
     warning(current, |name| {
         source(current, name).zip(source(next, name)).is_some_and(|(old, new)| old != new)

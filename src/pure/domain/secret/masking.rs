@@ -19,7 +19,6 @@ const MIN_CREDENTIAL_BYTES: usize = 5;
 const MOUNT_OPTIONS_MARKER: &str = "data: ";
 
 /// Whether the name of a variable, option or header suggests that its value is a credential.
-#[must_use]
 pub fn is_credential_name(name: &str) -> bool {
     let name = name.to_ascii_uppercase();
     CREDENTIAL_NAME_PARTS.iter().any(|part| name.contains(part))
@@ -122,7 +121,6 @@ fn hook_actions(text: &str) -> Option<Vec<HookActionSpec>> {
 /// The value of a label as accounts with the viewer role see it: without password hashes, request headers, the
 /// environment of hooks, and passwords in URLs. Traefik labels are not masked, because a Traefik service reads them
 /// through the API with the viewer role.
-#[must_use]
 pub fn masked_label(key: &str, value: &str) -> String {
     if key == ROUTE_PASSWORD || is_header_label(key) {
         return HIDDEN.to_owned();
@@ -140,7 +138,6 @@ pub fn masked_label(key: &str, value: &str) -> String {
 }
 
 /// An environment variable, written as `NAME=value`, without its value.
-#[must_use]
 pub fn masked_variable(line: &str) -> String {
     line.split_once('=').map_or_else(|| line.to_owned(), |(name, _)| format!("{name}={HIDDEN}"))
 }

@@ -23,7 +23,6 @@ pub struct SetValue {
 
 impl SetValue {
     /// Whether a deployment that offers this content keeps the set value.
-    #[must_use]
     pub fn overrides(&self, content: &ValueDigest) -> bool {
         self.precedes_file || self.replaced.contains(content)
     }
@@ -53,19 +52,16 @@ impl fmt::Debug for SetValue {
 }
 
 /// The name in the cluster of a stack's own secret or config.
-#[must_use]
 pub fn name_in_stack(stack: &str, name: &str) -> String {
     format!("{stack}_{name}")
 }
 
 /// The inverse of [`name_in_stack`].
-#[must_use]
 pub fn name_in_file<'a>(stack: &str, name: &'a str) -> Option<&'a str> {
     name.strip_prefix(stack)?.strip_prefix('_')
 }
 
 /// The advice for a stack that lacks a secret or config.
-#[must_use]
 pub fn missing_value_advice(kind: &str, stack: &str, name: &str) -> String {
     let (stack, name) = (shell::quote(stack), shell::quote(name));
     format!("give it a value with `swarm {kind} set --stack {stack} {name} FILE`")

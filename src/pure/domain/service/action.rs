@@ -54,9 +54,6 @@ pub struct ContainerEdit {
 #[doc(hidden)]
 impl ServiceSpec {
     /// Sets the number of replicas or, for a replicated job, of completions.
-    ///
-    /// # Errors
-    /// Fails for global services and global jobs.
     pub fn set_replicas(&mut self, count: u64) -> Result<(), &'static str> {
         let scaled = self.mode.scaled(count);
         self.mode =
@@ -65,9 +62,6 @@ impl ServiceSpec {
     }
 
     /// Changes the spec of a job so that storing it starts a run.
-    ///
-    /// # Errors
-    /// Fails if the service is not a job.
     pub fn request_job_run(&mut self) -> Result<(), String> {
         if !self.mode.is_job() {
             let name = &self.name;

@@ -91,7 +91,6 @@ pub struct ServiceUsage {
 
 /// Updates the scale-down stabilization window: the time since which fewer replicas have been sufficient, and the highest
 /// count recommended since then.
-#[must_use]
 pub fn scale_down_window<T>(
     before: Option<(T, u64)>,
     replicas: u64,
@@ -148,7 +147,6 @@ pub struct ResourceUtilization {
 
 impl ResourceUtilization {
     /// The average usage of the tasks, in percent.
-    #[must_use]
     pub fn percent(&self) -> u64 {
         let whole = u128::from(self.whole) * u128::from(self.tasks);
         u64::try_from(u128::from(self.used) * 100 / whole.max(1)).unwrap_or(u64::MAX)
@@ -206,7 +204,6 @@ impl Autoscale {
     }
 
     /// Whether a task started at `since` is past its start period, so that its usage reflects load.
-    #[must_use]
     pub fn is_past_start_period(
         &self,
         spec: &ServiceSpec,
@@ -219,7 +216,6 @@ impl Autoscale {
     }
 
     /// Creates an autoscaling policy with a maximum number of replicas and defaults for all other settings.
-    #[must_use]
     pub const fn up_to(max: u64) -> Self {
         Self {
             min: 1,
@@ -235,7 +231,6 @@ impl Autoscale {
     }
 
     /// Whether the autoscaling policy has no target for CPU, memory or requests.
-    #[must_use]
     pub const fn has_no_target(&self) -> bool {
         self.cpu.is_none() && self.memory.is_none() && self.requests.is_none()
     }
@@ -256,9 +251,6 @@ impl Autoscale {
     }
 
     /// Validates the autoscaling policy for a service.
-    ///
-    /// # Errors
-    /// Returns the problem and how to correct it.
     pub fn check(&self, spec: &ServiceSpec) -> Result<(), String> {
         let Self { min, max, cpu, memory, requests, .. } = *self;
         let is_share = |share: Option<u32>| share.is_none_or(|it| (1..=MAX).contains(&it.into()));
@@ -307,16 +299,12 @@ impl Autoscale {
     }
 
     /// The replica counts that the autoscaling policy allows at some time, with or without one of its schedules.
-    #[must_use]
     pub fn replica_range(&self) -> RangeInclusive<u64> {
         let scheduled = self.schedules.iter().flat_map(|it| [it.min, it.max]).flatten();
         scheduled.clone().fold(self.min, u64::min)..=scheduled.fold(self.max, u64::max)
     }
 
     /// Checks a replica count that a user sets for the autoscaled service `name`.
-    ///
-    /// # Errors
-    /// Fails for a count that the autoscaler would replace at once.
     pub fn check_manual_count(&self, name: &str, count: u64) -> Result<(), String> {
         let range = self.replica_range();
         if range.contains(&count) {
@@ -330,13 +318,11 @@ impl Autoscale {
     }
 
     /// Clamps a replica count to the autoscaling policy's minimum and maximum.
-    #[must_use]
     pub fn clamp(&self, replicas: u64) -> u64 {
         replicas.min(self.max).max(self.min)
     }
 
     /// Recommends a replica count for a load, given the current count.
-    #[must_use]
     pub fn recommend(
         &self,
         spec: &ServiceSpec,

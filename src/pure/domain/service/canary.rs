@@ -14,7 +14,6 @@ use crate::route::canary::Canary;
 #[doc(hidden)]
 impl ServiceSpec {
     /// The primary service and the share of its traffic that this spec asks for, if it is the spec of a canary.
-    #[must_use]
     pub fn canary(&self) -> Option<Canary> {
         Canary::from_labels(&self.labels)
     }

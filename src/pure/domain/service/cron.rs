@@ -43,21 +43,16 @@ pub struct CronSchedule {
 
 impl CronSchedule {
     /// Parses a cron expression and an IANA time zone name.
-    ///
-    /// # Errors
-    /// Fails if the expression or the time zone is invalid.
     pub fn new(cron: &str, zone: &str) -> Result<Self, String> {
         Ok(Self { zone: zone.parse()?, cron: cron.parse()? })
     }
 
     /// The name of the schedule's time zone.
-    #[must_use]
     pub fn zone(&self) -> &str {
         self.zone.as_str()
     }
 
     /// Whether the expression matches any date, unlike one for February 30.
-    #[must_use]
     pub fn has_occurrences(&self) -> bool {
         self.cron.next(DateTime::UNIX_EPOCH.naive_utc()).is_some()
     }
@@ -76,7 +71,6 @@ impl CronSchedule {
     }
 
     /// The latest occurrence at or before `now`; `None` if there was none within a year, or `zones` lacks the time zone.
-    #[must_use]
     pub fn last(&self, now: Timestamp, zones: &TimeZoneDatabase) -> Option<Timestamp> {
         let (now, zone) = (utc(now), zones.rules(self.zone())?);
         let here = zone.local(now);
@@ -95,7 +89,6 @@ impl CronSchedule {
     }
 
     /// The first occurrence after `now`; `None` if there is none, or `zones` lacks the time zone.
-    #[must_use]
     pub fn next(&self, now: Timestamp, zones: &TimeZoneDatabase) -> Option<Timestamp> {
         let (now, zone) = (utc(now), zones.rules(self.zone())?);
         let here = zone.local(now);

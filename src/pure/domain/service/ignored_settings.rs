@@ -8,7 +8,6 @@ use crate::cluster::{ClusterSpec, RAFT_DEFAULTS};
 
 impl ClusterSpec {
     /// A warning for each cluster setting that has no effect.
-    #[must_use]
     pub fn without_effect(&self) -> Vec<String> {
         let shortest = Timing::DEFAULT.agent_heartbeat;
         let heartbeat = self.dispatcher.chosen_period().filter(|it| *it < shortest).map(|_| {
@@ -34,7 +33,6 @@ impl ClusterSpec {
 #[doc(hidden)]
 impl ServiceSpec {
     /// A warning for each service setting that has no effect.
-    #[must_use]
     pub fn without_effect(&self) -> Vec<String> {
         let preferences = self.task_template.placement.iter().flat_map(|it| &it.preferences);
         let over =

@@ -28,7 +28,6 @@ pub struct ImageReference<'a> {
 
 impl<'a> ImageReference<'a> {
     /// Splits a reference. A colon before the last slash belongs to the registry's port.
-    #[must_use]
     pub fn parse(text: &'a str) -> Self {
         let (rest, digest) = text.split_once('@').map_or((text, None), |(a, b)| (a, Some(b)));
         let (directory, last) = rest.split_at(rest.rfind('/').map_or(0, |slash| slash + 1));

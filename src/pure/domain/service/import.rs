@@ -39,7 +39,6 @@ pub enum ImportedReplicaState {
 }
 
 impl ImportedReplica {
-    #[must_use]
     pub fn task_slot(&self) -> Slot {
         self.slot.map_or(Slot::Node(self.node), Slot::Number)
     }
@@ -47,7 +46,6 @@ impl ImportedReplica {
 
 impl ImportedReplicaState {
     /// Returns the state of the task that stands for the replica in the cluster.
-    #[must_use]
     pub const fn task_state(self) -> TaskState {
         match self {
             Self::Running => TaskState::New,

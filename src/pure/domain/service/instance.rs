@@ -61,7 +61,6 @@ pub struct Registration {
 /// A registered instance of an external service: an address outside the cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExternalInstance {
-    /// The instance's address.
     pub at: SocketAddrV4,
     /// The registration that the client sent.
     pub registration: Registration,
@@ -101,7 +100,6 @@ pub enum InstanceHealth {
 
 impl InstanceHealth {
     /// Docker's word for the health.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
@@ -153,9 +151,6 @@ fn invalid_field(field: &str, reason: impl Into<String>) -> InvalidField {
 #[doc(hidden)]
 impl Registration {
     /// Validates the registration, and returns the instance's address and health check.
-    ///
-    /// # Errors
-    /// Returns the first invalid field.
     pub fn read(
         &self,
     ) -> Result<(SocketAddrV4, Option<ExternalInstanceHealthCheck>), InvalidField> {
@@ -265,7 +260,6 @@ impl ExternalInstanceHealthCheck {
 
 impl ExternalInstance {
     /// A new instance. An instance with a check is not healthy before it has passed the check.
-    #[must_use]
     pub fn new(at: SocketAddrV4, registration: Registration, now: Timestamp) -> Self {
         let is_checked = registration.read().is_ok_and(|(_, check)| check.is_some());
         Self {
@@ -286,7 +280,6 @@ impl ExternalInstance {
     }
 
     /// Whether the external instance's whole time to live is left, so that a renewal of its registration need not be stored.
-    #[must_use]
     pub fn is_fresh(&self, now: Timestamp) -> bool {
         let Some((ttl, lifetime)) = self.registration.ttl.zip(self.lifetime()) else { return true };
         let left = self.expires_at.since(now);
@@ -309,7 +302,6 @@ impl ExternalInstance {
 
 impl Service {
     /// Whether the service runs outside of the cluster.
-    #[must_use]
     pub fn is_external(&self) -> bool {
         !self.instances.is_empty()
     }
@@ -319,8 +311,6 @@ impl Service {
         self.instances.iter().filter(|it| it.health == InstanceHealth::Healthy && !self.removing)
     }
 
-    /// An external service with its first instance.
-    #[must_use]
     pub fn external(id: ServiceId, first: ExternalInstance) -> (Self, SpecVersion) {
         let registration = &first.registration;
         let mut spec = ServiceSpec {

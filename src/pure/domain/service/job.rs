@@ -20,7 +20,6 @@ pub const LABEL_TIMEZONE: &str = crate::labels::SCHEDULE_TIMEZONE;
 pub const LABEL_OVERLAP: &str = crate::labels::SCHEDULE_OVERLAP;
 /// The label with the starting deadline, after which a run that could not start is skipped.
 pub const LABEL_DEADLINE: &str = crate::labels::SCHEDULE_DEADLINE;
-/// The label that suspends the schedule.
 pub const LABEL_SUSPENDED: &str = crate::labels::SCHEDULE_SUSPENDED;
 /// The label with the maximum run time of a job's task.
 pub const LABEL_TIMEOUT: &str = crate::labels::TIMEOUT;
@@ -60,7 +59,6 @@ pub enum OverlapPolicy {
 
 impl OverlapPolicy {
     /// The policy's value in the label.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Skip => "skip",
@@ -100,7 +98,6 @@ pub struct CronJobRun {
 
 impl CronJobRun {
     /// Whether the run is in progress.
-    #[must_use]
     pub const fn is_active(&self) -> bool {
         self.ended.0 == 0
     }
@@ -115,9 +112,6 @@ impl CronJobHistory {
 
 impl JobSchedule {
     /// The schedule of a service, if its labels give one.
-    ///
-    /// # Errors
-    /// Returns the invalid label and the expected value.
     pub fn of(spec: &ServiceSpec) -> Result<Option<Self>, String> {
         let labels = &spec.labels;
         let mut ours = labels.keys().filter(|name| name.starts_with(LABEL_SCHEDULE));
@@ -167,9 +161,6 @@ impl JobSchedule {
     }
 
     /// Checks the schedule of a spec that is created or updated.
-    ///
-    /// # Errors
-    /// As [`Self::of`], and if overlapping runs would write to one volume.
     pub fn validate(spec: &ServiceSpec) -> Result<(), String> {
         Self::of(spec)?;
         if spec.labels.get(LABEL_OVERLAP).is_some_and(|it| it == "allow")
@@ -183,7 +174,6 @@ impl JobSchedule {
     }
 
     /// When the first run after `last_scheduled` is due; `None` while the schedule is suspended.
-    #[must_use]
     pub fn next(&self, last_scheduled: Timestamp, zones: &TimeZoneDatabase) -> Option<Timestamp> {
         self.times.next(last_scheduled, last_scheduled, zones).filter(|_| !self.suspended)
     }
@@ -246,14 +236,12 @@ pub fn remove_schedule(labels: &mut Labels) {
 #[doc(hidden)]
 impl ServiceSpec {
     /// Whether the service is a cron job.
-    #[must_use]
     pub fn has_schedule(&self) -> bool {
         self.mode.is_job() && self.labels.contains_key(LABEL_SCHEDULE)
     }
 
     /// Whether updating a job from this spec to `next` starts a run. A cron job runs only if the update is forced, and
     /// removing its schedule starts no run by itself.
-    #[must_use]
     pub fn job_runs_on_update(&self, next: &Self) -> bool {
         if next.has_schedule() {
             return next.task_template.force_update != self.task_template.force_update;
@@ -264,15 +252,11 @@ impl ServiceSpec {
     }
 
     /// Whether rolling a job back from this spec to `previous` starts a run: not if either spec has a schedule.
-    #[must_use]
     pub fn job_runs_on_rollback(&self, previous: &Self) -> bool {
         self.mode.is_job() && !self.has_schedule() && !previous.has_schedule()
     }
 
     /// The longest time that a task of a job may run.
-    ///
-    /// # Errors
-    /// Returns the invalid label and the expected value.
     pub fn time_limit(&self) -> Result<Option<Nanos>, String> {
         let limit = duration_label(&self.labels, LABEL_TIMEOUT)?;
         if limit.is_some() && !self.mode.is_job() {
@@ -296,7 +280,6 @@ impl ServiceSpec {
 
 impl JobRun {
     /// Whether a user has requested a run that has not started yet.
-    #[must_use]
     pub const fn is_requested(&self) -> bool {
         self.started_at.0 == 0 && self.iteration > 0
     }
@@ -310,7 +293,6 @@ impl Service {
     }
 
     /// Whether a task belongs to the job's current or most recent run. Always true for other services.
-    #[must_use]
     pub fn is_in_current_run(&self, task: &Task) -> bool {
         match self.cron_history.runs.last() {
             Some(run) => task.run == run.number,
@@ -319,7 +301,6 @@ impl Service {
     }
 
     /// The job's iteration number in Docker's API. It includes a requested run that has not started yet.
-    #[must_use]
     pub fn job_iteration(&self, spec: &ServiceSpec) -> u64 {
         let Some(run) = self.job else { return 0 };
         let last = self.cron_history.runs.last().filter(|_| self.is_cron_job(spec));
@@ -328,14 +309,12 @@ impl Service {
 
     /// Whether the service is a cron job. After its schedule is removed, a cron job gets no further scheduled runs but
     /// still counts as a cron job. It becomes an ordinary job when a user runs it or changes its tasks.
-    #[must_use]
     pub fn is_cron_job(&self, spec: &ServiceSpec) -> bool {
         let had_schedule = self.cron_history.last_scheduled.0 > 0;
         spec.has_schedule() || had_schedule && self.job.is_some_and(|run| !run.is_requested())
     }
 
     /// Whether the service is a cron job that has no run in progress.
-    #[must_use]
     pub fn is_idle_cron_job(&self, spec: &ServiceSpec) -> bool {
         self.is_cron_job(spec) && self.cron_history.active_runs().next().is_none()
     }

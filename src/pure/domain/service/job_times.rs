@@ -23,9 +23,6 @@ pub enum CronJobTimes {
 
 impl CronJobTimes {
     /// Parses a schedule and an IANA time zone name. In a cron expression, `?` means the same as `*`.
-    ///
-    /// # Errors
-    /// Fails if the schedule or the time zone is invalid.
     pub fn new(schedule: &str, zone: &str) -> Result<Self, String> {
         let Some(interval) = schedule.trim().strip_prefix(INTERVAL_PREFIX) else {
             return CronSchedule::new(&schedule.replace('?', "*"), zone).map(Self::Expression);
@@ -41,7 +38,6 @@ impl CronJobTimes {
     }
 
     /// Whether any run is ever due, unlike with an expression for February 30.
-    #[must_use]
     pub fn has_occurrences(&self) -> bool {
         match self {
             Self::Expression(cron) => cron.has_occurrences(),
@@ -50,7 +46,6 @@ impl CronJobTimes {
     }
 
     /// The name of the time zone that the times depend on; `None` for an interval.
-    #[must_use]
     pub fn zone(&self) -> Option<&str> {
         match self {
             Self::Expression(cron) => Some(cron.zone()),
@@ -60,7 +55,6 @@ impl CronJobTimes {
 
     /// The first due time after `now`; `None` if there is none. `last_scheduled` is the latest time that was already
     /// handled.
-    #[must_use]
     pub fn next(
         &self,
         last_scheduled: Timestamp,
@@ -76,7 +70,6 @@ impl CronJobTimes {
     }
 
     /// The latest due time after `last_scheduled` and up to `now`; `None` if no run is due.
-    #[must_use]
     pub fn due(
         &self,
         last_scheduled: Timestamp,

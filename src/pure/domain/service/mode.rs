@@ -48,7 +48,6 @@ pub struct JobConcurrencyAndCompletions {
 #[doc(hidden)]
 impl Mode {
     /// Docker's word for the mode.
-    #[must_use]
     pub const fn as_str(&self) -> &'static str {
         match self {
             Self::Replicated { .. } => "replicated",
@@ -59,7 +58,6 @@ impl Mode {
     }
 
     /// Whether the service's tasks run to completion.
-    #[must_use]
     pub const fn is_job(&self) -> bool {
         match self {
             Self::Replicated { .. } | Self::Global {} => false,
@@ -68,7 +66,6 @@ impl Mode {
     }
 
     /// Whether the service has one task per node.
-    #[must_use]
     pub const fn is_per_node(&self) -> bool {
         match self {
             Self::Replicated { .. } | Self::ReplicatedJob { .. } => false,
@@ -77,7 +74,6 @@ impl Mode {
     }
 
     /// The number of replicas to keep running; `None` for jobs and global services.
-    #[must_use]
     pub const fn replicas(&self) -> Option<u64> {
         match self {
             Self::Replicated { replicas: Some(replicas) } => Some(*replicas),
@@ -88,13 +84,11 @@ impl Mode {
 
     /// The number of numbered task slots: the replicas of a service, or the total completions of a replicated job; `None`
     /// for global services and global jobs.
-    #[must_use]
     pub fn slots(&self) -> Option<u64> {
         self.replicas().or_else(|| self.extent().map(|it| it.total))
     }
 
     /// The size of a replicated job; `None` for all other modes.
-    #[must_use]
     pub const fn extent(&self) -> Option<JobConcurrencyAndCompletions> {
         let Self::ReplicatedJob { max_concurrent, total_completions } = self else { return None };
         let at_once = match max_concurrent {
@@ -125,7 +119,6 @@ impl Mode {
 
     /// Returns the mode with a different number of replicas or, for a replicated job, of total completions; `None` for
     /// global services and global jobs.
-    #[must_use]
     pub fn scaled(&self, count: u64) -> Option<Self> {
         match self {
             Self::Replicated { .. } => Some(Self::Replicated { replicas: Some(count) }),

@@ -18,22 +18,17 @@ pub(crate) fn is_declared(labels: &Labels) -> bool {
 #[doc(hidden)]
 impl ServiceSpec {
     /// Whether a slot of the service must never have two running containers, even during a network partition.
-    #[must_use]
     pub fn is_once(&self) -> bool {
         is_declared(&self.labels)
     }
 
     /// Whether the service has `swarm.once=false`. A partitioned node then does not stop the service's tasks, so the
     /// cluster volumes that these tasks use exclusively cannot be attached to another node during the partition.
-    #[must_use]
     pub fn declines_self_fencing(&self) -> bool {
         self.labels.get(LABEL_ONCE).is_some_and(|value| value == "false")
     }
 
     /// Sets the `swarm.once` label, so that the service never runs two containers of one replica at the same time.
-    ///
-    /// # Errors
-    /// Fails if the service is not replicated.
     pub fn set_once(&mut self) -> Result<(), String> {
         self.labels.insert(LABEL_ONCE.to_owned(), "true".to_owned());
         self.check_once()
@@ -45,9 +40,6 @@ impl ServiceSpec {
     }
 
     /// Validates the `swarm.once` label.
-    ///
-    /// # Errors
-    /// Fails if the value is invalid, or is `true` for a service that is not replicated.
     pub(crate) fn check_once(&self) -> Result<(), String> {
         match self.labels.get(LABEL_ONCE).map(String::as_str) {
             None | Some("false") => Ok(()),

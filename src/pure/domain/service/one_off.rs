@@ -155,14 +155,12 @@ fn place(template: &mut TaskTemplate, labels: &mut Labels, choice: OneOffTaskNod
 #[doc(hidden)]
 impl ServiceSpec {
     /// Whether this is the spec of the internal service of a one-off task.
-    #[must_use]
     pub fn is_one_off(&self) -> bool {
         self.labels.contains_key(ONE_OFF)
     }
 
     /// Whether the cluster created the service to represent a standalone container or a one-off task. Lists and health
     /// reports leave such services out.
-    #[must_use]
     pub fn is_internal(&self) -> bool {
         self.is_attachment() || self.is_one_off()
     }
@@ -180,9 +178,6 @@ impl ServiceSpec {
     }
 
     /// Rejects the labels of one-off tasks in a spec that a user has written.
-    ///
-    /// # Errors
-    /// Fails if the spec has such a label.
     pub(crate) fn check_no_one_off_labels(&self) -> Result<(), String> {
         if LabelFamily::used_by(self).any(|family| family == LabelFamily::OneOff) {
             return Err(format!("only `swarm run` sets the label {ONE_OFF}: remove the label"));

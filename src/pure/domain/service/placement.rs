@@ -38,7 +38,6 @@ pub struct Placement {
 #[doc(hidden)]
 impl Placement {
     /// Whether a node meets all constraints. No node meets a constraint that cannot be parsed.
-    #[must_use]
     pub fn allows(&self, node: &Node) -> bool {
         self.constraints
             .iter()
@@ -46,7 +45,6 @@ impl Placement {
     }
 
     /// Whether a node can run the image.
-    #[must_use]
     pub fn runs_on(&self, node: &Node) -> bool {
         self.platforms.is_empty()
             || node.description.as_ref().is_some_and(|it| {
@@ -90,7 +88,6 @@ pub enum SpreadLabelKey<'a> {
 
 /// Parses the label that a spread preference names. Returns `None` if the text names no label; the preference is then
 /// ignored, as in Docker.
-#[must_use]
 pub fn spread_key(descriptor: &str) -> Option<SpreadLabelKey<'_>> {
     let after = |prefix: &str| {
         let (start, name) = descriptor.split_at_checked(prefix.len())?;
@@ -102,7 +99,6 @@ pub fn spread_key(descriptor: &str) -> Option<SpreadLabelKey<'_>> {
 
 /// A node's value for the key of a spread preference or spread constraint. Nodes without the label have the empty value
 /// and form their own group. Returns `None` if the descriptor names neither a label nor the host name.
-#[must_use]
 pub fn label_value<'n>(node: &'n Node, descriptor: &str) -> Option<&'n str> {
     if descriptor == spread::HOSTNAME_KEY {
         return ConstraintKey::Hostname.of(node);
@@ -171,10 +167,8 @@ enum ConstraintOperator {
 }
 
 impl Constraint {
-    /// Reads a constraint.
-    ///
-    /// # Errors
-    /// Fails unless there is exactly one operator and the key and value contain only characters that Docker allows.
+    /// Reads a constraint. Fails unless there is exactly one operator and the key and value contain only characters that Docker
+    /// allows.
     pub fn parse(text: &str) -> Result<Self, InvalidConstraint> {
         let refuse = |reason: String| InvalidConstraint { text: text.to_owned(), reason };
         let equal = text.split_once("==").map(|parts| (parts, ConstraintOperator::Equal));
@@ -200,7 +194,6 @@ impl Constraint {
 
     /// The service named by an affinity (`service==db`, true) or anti-affinity (`service!=db`, false) constraint. These
     /// constraints are only evaluated when a task is scheduled, in `state::filter`.
-    #[must_use]
     pub fn service_affinity(&self) -> Option<(&str, bool)> {
         let is_service = self.subject == ConstraintKey::Service;
         is_service.then_some((self.value.as_str(), self.relation == ConstraintOperator::Equal))
@@ -208,7 +201,6 @@ impl Constraint {
 
     /// Whether a node meets the constraint. No node meets a constraint with an unknown key, and every node meets a
     /// service affinity constraint.
-    #[must_use]
     pub fn matches(&self, node: &Node) -> bool {
         let is_equal = match &self.subject {
             ConstraintKey::Id(id) => *id == Some(node.id),
@@ -229,7 +221,6 @@ impl Constraint {
 
     /// For a constraint on a host name or label: its key, its value in lower case, and whether the operator is `==`. Used
     /// to index nodes by [`Constraint::value_of`].
-    #[must_use]
     pub fn exact(&self) -> Option<(&str, String, bool)> {
         let is_text = matches!(
             self.subject,
@@ -240,16 +231,12 @@ impl Constraint {
     }
 
     /// The node's value for the constraint's key, in lower case.
-    #[must_use]
     pub fn value_of(&self, node: &Node) -> String {
         self.subject.of(node).unwrap_or_default().to_lowercase()
     }
 
     /// Parses a constraint and checks that some node could meet it. Docker also accepts unknown keys and invalid
     /// `node.ip` values, with which tasks would stay pending forever.
-    ///
-    /// # Errors
-    /// As [`Constraint::parse`], and when no node can ever meet the constraint.
     pub fn parse_satisfiable(text: &str) -> Result<Self, InvalidConstraint> {
         let constraint = Self::parse(text)?;
         match constraint.unsatisfiable_reason() {
@@ -259,14 +246,12 @@ impl Constraint {
     }
 
     /// Describes why a node does not meet the constraint.
-    #[must_use]
     pub fn unmet(&self) -> String {
         let verb = if self.relation == ConstraintOperator::Equal { "is not" } else { "is" };
         format!("{} {verb} {}", self.key, self.value)
     }
 
     /// The label that would make a node meet the constraint, and its value.
-    #[must_use]
     pub fn wanted_label(&self) -> Option<(&str, &str)> {
         let name = match spread_key(&self.key)? {
             SpreadLabelKey::Node(name) => name,
@@ -364,7 +349,6 @@ fn is_value(value: &str) -> bool {
 
 /// Converts the name of a CPU architecture to the name that images use, such as `amd64` for the engine's `x86_64`. Docker
 /// compares architectures by the names that images use.
-#[must_use]
 pub fn normal_arch(name: &str) -> &str {
     match name {
         "x86_64" | "x86-64" => "amd64",

@@ -32,7 +32,6 @@ impl RestartPolicy {
 
     /// Whether the restart policy replaces a task that exited by itself. `earlier` holds the exit times of the same
     /// replica's earlier tasks that also exited by themselves.
-    #[must_use]
     pub fn replaces(
         &self,
         state: TaskState,

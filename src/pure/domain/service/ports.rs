@@ -76,7 +76,6 @@ pub enum Protocol {
 #[doc(hidden)]
 impl Protocol {
     /// Docker's name of the protocol.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
@@ -102,7 +101,6 @@ pub enum PublishMode {
 #[doc(hidden)]
 impl PortConfig {
     /// Whether `found`, a port whose number has been allocated, satisfies this port request of a service spec.
-    #[must_use]
     pub fn is_answered_by(&self, found: &Self) -> bool {
         let published_port = match self.published_port {
             0 if found.published_port != 0 => found.published_port,

@@ -77,8 +77,6 @@ pub enum ReplicaState<'a> {
 }
 
 impl ReplicaCounts {
-    /// Counts the slots by state.
-    #[must_use]
     pub fn new<P: Ord>(
         mode: &Mode,
         slots: &DesiredReplicas<P>,
@@ -98,7 +96,6 @@ impl ReplicaCounts {
     }
 
     /// The number of slots in their desired state. For a job, these are the completed and stopped slots.
-    #[must_use]
     pub const fn converged(&self) -> u64 {
         let at_rest = self.completed + self.stopped;
         if self.is_job { at_rest } else { at_rest + self.running }
@@ -138,7 +135,6 @@ impl<P: Ord + Copy> DesiredReplicas<P> {
     }
 
     /// Whether a slot that had a task is still one of the service's desired slots.
-    #[must_use]
     pub fn has(&self, slot: &P) -> bool {
         match self {
             Self::Numbered { .. } => true,
@@ -157,7 +153,6 @@ impl ReplicaState<'_> {
 }
 
 /// Whether a global service has a slot on this node. A global job has none on nodes that joined after it `began`.
-#[must_use]
 pub fn has_slot_on(node: &Node, spec: &ServiceSpec, began: Option<Timestamp>) -> bool {
     let placement = spec.task_template.placement.as_ref();
     node.takes_tasks()
@@ -167,7 +162,6 @@ pub fn has_slot_on(node: &Node, spec: &ServiceSpec, began: Option<Timestamp>) ->
 }
 
 /// The states of all slots that have or had a task, or that a user has `stopped`.
-#[must_use]
 pub fn slot_states<'a, P: Ord + Copy>(
     policy: &RestartPolicy,
     stopped: impl Iterator<Item = P>,

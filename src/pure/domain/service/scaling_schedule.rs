@@ -35,15 +35,11 @@ pub struct ScalingSchedule {
 
 impl ScalingSchedule {
     /// The default time zone.
-    #[must_use]
     pub fn utc() -> String {
         "UTC".to_owned()
     }
 
     /// Validates the schedule.
-    ///
-    /// # Errors
-    /// Returns the problem and how to correct it.
     pub fn check(&self) -> Result<(), String> {
         let cron = |name, text: &str| {
             CronSchedule::new(text, "UTC").map_err(|wrong| format!("schedule: {name}: {wrong}"))
@@ -65,7 +61,6 @@ impl ScalingSchedule {
     }
 
     /// Whether the window is active at a time: its last start is later than its last end.
-    #[must_use]
     pub fn is_active(&self, now: Timestamp, zones: &TimeZoneDatabase) -> bool {
         let times = |cron| CronSchedule::new(cron, &self.timezone);
         let (Ok(start), Ok(end)) = (times(&self.start), times(&self.end)) else { return false };

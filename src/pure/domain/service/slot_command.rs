@@ -56,7 +56,6 @@ impl Service {
     }
 
     /// The node to which a slot is being moved.
-    #[must_use]
     pub fn moves_to(&self, slot: Slot) -> Option<NodeId> {
         self.slot_commands.iter().find(|command| command.slot == slot)?.to
     }
@@ -71,7 +70,6 @@ impl Service {
     }
 
     /// Whether a user has stopped a slot.
-    #[must_use]
     pub fn is_stopped(&self, slot: Slot) -> bool {
         self.stopped_slots().any(|stopped| stopped == slot)
     }

@@ -19,9 +19,6 @@ pub enum ReplicaOrderingPolicy {
 
 impl ReplicaOrderingPolicy {
     /// Reads the policy from a service's labels; `None` if the service is not stateful.
-    ///
-    /// # Errors
-    /// Fails if the label's value is unknown, or the service is not replicated.
     pub fn of(spec: &ServiceSpec) -> Result<Option<Self>, String> {
         let Some(text) = spec.labels.get(STATEFUL) else { return Ok(None) };
         if spec.replicas().is_none() {

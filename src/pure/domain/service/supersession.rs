@@ -49,7 +49,6 @@ pub enum Supersession {
 
 impl SpecChange<'_> {
     /// Compares the change with the spec that the service has now. `rollback` is set if a rollback has stored that spec.
-    #[must_use]
     pub fn status(&self, now: &ServiceSpec, rollback: Option<RollbackOrigin>) -> VersionStatus {
         match (self.supersession(now), rollback) {
             (None, _) => VersionStatus::Current,

@@ -52,14 +52,12 @@ impl FromStr for TimeZoneName {
 
 impl TimeZoneName {
     /// The name as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
 /// Whether the rules of a zone are compiled into the program, so that every host knows the zone.
-#[must_use]
 pub fn is_built_in(name: &str) -> bool {
     name.parse::<Tz>().is_ok()
 }
@@ -87,13 +85,11 @@ impl fmt::Debug for TimeZoneDatabase {
 
 impl TimeZoneDatabase {
     /// Creates a database in which a host's rules, by zone name, take precedence over the built-in ones.
-    #[must_use]
     pub fn new(of_host: BTreeMap<String, Arc<UtcOffsets>>) -> Self {
         Self { of_host: Arc::new(of_host) }
     }
 
     /// Whether the database has rules for a zone.
-    #[must_use]
     pub fn contains(&self, name: &str) -> bool {
         self.rules(name).is_some()
     }
@@ -138,12 +134,10 @@ impl TimeZoneRules<'_> {
         TimeDelta::seconds(seconds.into())
     }
 
-    /// Converts a UTC time to local time.
     pub(super) fn local(self, at: DateTime<Utc>) -> NaiveDateTime {
         (at + self.offset(at)).naive_utc()
     }
 
-    /// Converts a local time to UTC.
     pub(super) fn utc(self, local: NaiveDateTime) -> LocalTimeMapping {
         // No offset is a whole day, and transitions are weeks apart: one of these two offsets applies.
         let [before, after] = [-1, 1].map(|days| {

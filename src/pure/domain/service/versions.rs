@@ -46,7 +46,6 @@ pub enum TaskSpecDifference {
 
 impl TaskSpecDifference {
     /// How the tasks will differ after an update from the current spec to the next one.
-    #[must_use]
     pub fn after_update(current: &ServiceSpec, next: &ServiceSpec) -> Self {
         if labels_force_update(current, next) {
             Self::Different
@@ -56,7 +55,6 @@ impl TaskSpecDifference {
     }
 
     /// Compares the tasks of a spec with those of the wanted spec.
-    #[must_use]
     pub fn between(spec: &ServiceSpec, wanted: &ServiceSpec) -> Self {
         if std::ptr::eq(spec, wanted) {
             return Self::Same;
@@ -116,7 +114,6 @@ impl Task {
 
 impl Service {
     /// A new service with its first version.
-    #[must_use]
     pub fn create(id: ServiceId, spec: ServiceSpec) -> (Self, SpecVersion) {
         let job = spec.mode.is_job().then_some(JobRun::FIRST);
         let service =
@@ -284,7 +281,6 @@ fn labels_force_update(current: &ServiceSpec, next: &ServiceSpec) -> bool {
 }
 
 /// Whether two specs count as the same version for rollbacks.
-#[must_use]
 pub fn is_one_version(spec: &ServiceSpec, other: &ServiceSpec) -> bool {
     let plain = |spec: &ServiceSpec| {
         let mut plain = ServiceSpec {

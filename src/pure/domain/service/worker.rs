@@ -13,7 +13,6 @@ const MIN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Whether a task has ended as a worker's run does, which is no failure. `spec` is the task's own. A service with a route or a
 /// published port is no worker, because its clients get no response between two runs.
-#[must_use]
 pub fn is_finished_run(spec: &ServiceSpec, task: &Task) -> bool {
     if task.status.state != TaskState::Complete {
         return false;

@@ -39,13 +39,11 @@ pub enum StackContentBody {
 pub struct DeployFile {
     /// The file's path, as the deploying user gave it.
     pub name: String,
-    /// The file's content.
     pub text: String,
 }
 
 impl DeployFile {
     /// Whether these files are small enough to be stored with a deployment.
-    #[must_use]
     pub fn fit_in_history(files: &[Self]) -> bool {
         // The files are stored as JSON, in which escaped characters take more room.
         serde_json::to_vec(files).is_ok_and(|json| json.len() <= MAX_DEPLOY_FILES_BYTES)
@@ -54,7 +52,6 @@ impl DeployFile {
 
 impl StackContent {
     /// Creates a part of a stack's history, and returns it with its encoded size in bytes.
-    #[must_use]
     pub fn with_size(stack: StackId, body: StackContentBody) -> (Self, usize) {
         let json = serde_json::to_vec(&body).unwrap_or_default();
         (Self { stack, id: StackContentId::from_bytes(short_digest(&json)), body }, json.len())

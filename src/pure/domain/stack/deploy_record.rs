@@ -50,7 +50,6 @@ pub struct DeployRecord {
 
 impl DeployRecord {
     /// Creates the record of a deployment that begins now and has not changed anything yet.
-    #[must_use]
     pub fn new(number: DeployNumber, source: DeploySource, now: Timestamp) -> Self {
         Self {
             number,
@@ -70,19 +69,16 @@ impl DeployRecord {
     }
 
     /// Returns who or what has made the change, as users read it.
-    #[must_use]
     pub fn made_by(&self) -> &str {
         self.requester.as_deref().unwrap_or(&self.author)
     }
 
     /// Whether the deployment's client has not made all its changes yet.
-    #[must_use]
     pub fn is_applying(&self) -> bool {
         self.snapshot == RecordedSnapshot::Pending
     }
 
     /// Whether the deployment is running and its client is alive.
-    #[must_use]
     pub fn has_live_client(&self, now: Timestamp) -> bool {
         self.lease_expires_at.is_some_and(|expiry| now < expiry)
     }
@@ -118,7 +114,6 @@ pub enum DeploySource {
 
 impl DeploySource {
     /// Whether a client has made the deployment, as opposed to a state of the stack that the managers have found.
-    #[must_use]
     pub const fn is_from_client(&self) -> bool {
         match self {
             Self::CommandLine | Self::Dashboard | Self::Git { .. } | Self::Rollback { .. } => true,
@@ -162,7 +157,6 @@ pub enum DeployOutcome {
 
 impl DeployOutcome {
     /// Returns the outcome as users read it.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Running => "running",

@@ -67,7 +67,6 @@ pub struct RecordedNetwork {
 
 impl RecordedService {
     /// Whether the service is a deployment hook, such as a Helm `pre-upgrade` job.
-    #[must_use]
     pub fn is_hook(&self) -> bool {
         self.spec.labels.contains_key(LABEL_HOOK)
     }
@@ -91,13 +90,11 @@ impl RecordedService {
 
 impl StackSnapshot {
     /// Whether two snapshots have the same services, apart from hooks, replica counts and forced restarts.
-    #[must_use]
     pub fn has_same_versions(&self, other: &Self) -> bool {
         self.all_services_match(other, RecordedService::is_same_version)
     }
 
     /// Whether two snapshots have the same services with the same replica counts, apart from hooks and forced restarts.
-    #[must_use]
     pub fn has_same_settings(&self, other: &Self) -> bool {
         self.all_services_match(other, RecordedService::has_same_settings)
     }
@@ -116,7 +113,6 @@ impl StackSnapshot {
     }
 
     /// Returns the services that were created, updated and removed since an earlier snapshot.
-    #[must_use]
     pub fn changes_since(&self, earlier: &Self) -> ServiceChanges {
         let mut changes = ServiceChanges::default();
         for (name, service) in &self.services {

@@ -25,7 +25,6 @@ impl fmt::Debug for StoredVariables {
 }
 
 impl StoredVariables {
-    /// # Errors
     /// Names the invalid variable, without its value.
     pub fn check(&self) -> Result<(), String> {
         for (name, value) in &self.0 {
@@ -60,7 +59,6 @@ impl fmt::Debug for UnconfirmedVariables {
 
 impl UnconfirmedVariables {
     /// Returns the stored variables as the admins have left them.
-    #[must_use]
     pub fn reverted(&self, stored: &StoredVariables) -> StoredVariables {
         let mut confirmed = stored.clone();
         for (name, value) in &self.0 {
@@ -91,7 +89,6 @@ impl VariableMask {
 
     /// Replaces the value of each variable in a message with `${NAME}`, also where it is quoted with escapes, or is part of a
     /// check's output.
-    #[must_use]
     pub fn apply(&self, message: &str) -> String {
         let placeholders = Vec::from_iter(self.0.iter().map(|(name, _)| format!("${{{name}}}")));
         let mut forms = Vec::new();

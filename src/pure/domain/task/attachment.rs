@@ -28,7 +28,6 @@ const NODE_CONSTRAINT_PREFIX: &str = "node.id==";
 
 /// The key by which the engine's events refer to a standalone container. `container` is the value of its [`LABEL`], or the
 /// engine's ID of a container that was created outside of cluster networks and therefore has no such label.
-#[must_use]
 pub fn event_key(container: &str) -> Option<TaskId> {
     let of_engine_id = || u128::from_str_radix(container.get(..32)?, 16).ok();
     container.parse().ok().or_else(|| Some(TaskId::from_bytes(of_engine_id()?.to_be_bytes())))
@@ -65,19 +64,16 @@ pub struct AttachmentAddress {
 #[doc(hidden)]
 impl ServiceSpec {
     /// Whether the service represents a standalone container.
-    #[must_use]
     pub fn is_attachment(&self) -> bool {
         self.task_template.runtime == RUNTIME
     }
 
     /// The standalone container whose network attachment this service represents; `None` for all other services.
-    #[must_use]
     pub fn attached(&self) -> Option<&str> {
         self.labels.get(LABEL).filter(|_| self.is_attachment()).map(String::as_str)
     }
 
     /// The node of the standalone container whose network attachment this service represents.
-    #[must_use]
     pub fn attached_on(&self) -> Option<NodeId> {
         let placement = self.task_template.placement.as_ref().filter(|_| self.is_attachment())?;
         placement
@@ -87,13 +83,11 @@ impl ServiceSpec {
     }
 
     /// The runtime of the service's tasks.
-    #[must_use]
     pub fn runtime(&self) -> &'static str {
         if self.is_attachment() { RUNTIME } else { CONTAINER }
     }
 
     /// Builds the spec of the internal service that represents a standalone container's attachment to a cluster network.
-    #[must_use]
     pub fn attachment(
         id: ServiceId,
         node: NodeId,

@@ -34,7 +34,6 @@ impl From<String> for CheckFailure {
 }
 
 /// Returns a command's output as one short, printable line. It has no backticks, which mark the commands that messages advise.
-#[must_use]
 pub fn excerpt(output: &[u8]) -> String {
     let lines = output.split(|byte| *byte == b'\n').map(|line| printable_line(line, usize::MAX));
     let mut chars: Vec<char> = as_one_line(&lines.collect::<Vec<_>>().join(" ")).chars().collect();
@@ -45,13 +44,11 @@ pub fn excerpt(output: &[u8]) -> String {
 }
 
 /// Returns a text with the spaces and quotes that it has in an [`excerpt`].
-#[must_use]
 pub fn as_one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").replace('`', "'")
 }
 
 /// Joins a reason and an output, either of which may be empty.
-#[must_use]
 pub fn with_output(reason: &str, output: &str) -> String {
     let separator = if reason.is_empty() || output.is_empty() { "" } else { ": " };
     format!("{reason}{separator}{output}")
@@ -59,7 +56,6 @@ pub fn with_output(reason: &str, output: &str) -> String {
 
 impl TaskStatus {
     /// The task's error as those see it who may read its logs.
-    #[must_use]
     pub fn error_with_output(&self) -> String {
         with_output(&self.error, &self.check_output)
     }

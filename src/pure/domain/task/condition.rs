@@ -33,20 +33,17 @@ pub enum TaskCondition<'a> {
 
 impl TaskCondition<'_> {
     /// Whether the condition is [`Self::NotReady`].
-    #[must_use]
     pub const fn is_not_ready(self) -> bool {
         matches!(self, Self::NotReady(_))
     }
 
     /// Whether the task has been unready for longer than the deadline of its readiness probe.
-    #[must_use]
     pub fn is_overdue(self) -> bool {
         matches!(self, Self::NotReady(reason) if reason.starts_with(OVERDUE_PREFIX))
     }
 }
 
 /// Adds a prefix to the reason why a task is not ready, to mark that the task has missed its readiness deadline.
-#[must_use]
 pub fn overdue_reason(reason: &str) -> String {
     format!("{OVERDUE_PREFIX}{reason}")
 }
@@ -76,7 +73,6 @@ impl fmt::Display for TaskCondition<'_> {
 
 impl TaskStatus {
     /// Parses the task's condition, such as "not ready" or "unhealthy", from the error text of its status.
-    #[must_use]
     pub fn condition(&self) -> TaskCondition<'_> {
         match self.error.as_str() {
             "" => TaskCondition::Normal,

@@ -23,7 +23,6 @@ pub enum EvictionReason {
 
 impl EvictionReason {
     /// The reason's name in the API's tasks and events. The names never change.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Preempted(_) => "preempted",
@@ -38,7 +37,6 @@ impl EvictionReason {
 
     /// Describes the reason for users. `name_of` returns the name of a service, or `None` if the service is gone or the
     /// reader may not see it.
-    #[must_use]
     pub fn describe(self, name_of: impl FnOnce(ServiceId) -> Option<String>) -> String {
         match self {
             Self::Preempted(by) => match name_of(by) {

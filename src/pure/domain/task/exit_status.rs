@@ -35,7 +35,6 @@ pub struct ProcessExit {
 
 impl ProcessExit {
     /// Describes the exit as a phrase without a subject, such as `ended by SIGSEGV (segmentation fault)`.
-    #[must_use]
     pub fn describe(self) -> String {
         let signal = self.code.saturating_sub(SIGNAL_OFFSET);
         match (self.code, SIGNALS.iter().find(|it| it.0 == signal)) {

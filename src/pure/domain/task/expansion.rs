@@ -63,15 +63,11 @@ pub struct TemplateExpander {
 
 impl TemplateExpander {
     /// Takes the result of [`super::template::template_values`].
-    #[must_use]
     pub fn new(values: Value) -> Self {
         Self { values, budget: RenderBudget::default() }
     }
 
     /// Expands a field of a spec.
-    ///
-    /// # Errors
-    /// Fails for a field or function that does not exist, or braces that do not close.
     pub fn field(&self, text: &str) -> Result<String, InvalidTemplate> {
         let render = |it: Template| {
             it.render_within(&self.values, MissingFieldBehavior::Refused, &function, &self.budget)
@@ -82,9 +78,6 @@ impl TemplateExpander {
     }
 
     /// Expands a templated secret or config, which can include the other files and the variables of its container.
-    ///
-    /// # Errors
-    /// As [`Self::field`], and if the template is not UTF-8 text. The error has no text yet.
     pub fn file<'a>(
         &self,
         data: &[u8],

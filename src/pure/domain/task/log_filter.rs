@@ -38,16 +38,12 @@ pub struct LogFilter {
 
 impl LogFilter {
     /// Whether the lines of a container can be selected; the main container has the empty name.
-    #[must_use]
     pub fn includes_container(&self, name: &str) -> bool {
         self.container.as_ref().is_none_or(|wanted| wanted == name)
     }
 }
 
 /// Converts a user's name for one of a task's containers to the value of [`LogFilter::container`].
-///
-/// # Errors
-/// Lists the valid names if no container has the given one.
 pub fn container_named(name: &str, auxiliaries: &[AuxiliarySpec]) -> Result<String, String> {
     let names = auxiliaries.iter().map(|it| it.name.as_str());
     if names.clone().any(|it| it == name) {
@@ -76,7 +72,6 @@ pub struct LogLineSelector<T> {
 impl<T: Clone + Ord> LogLineSelector<T> {
     /// Creates a log line selector that buffers at most `max_retained_bytes` to find the last N matching lines. If that
     /// is not enough, the selector returns more lines than were requested.
-    #[must_use]
     pub fn new(filter: LogFilter, max_retained_bytes: usize) -> Self {
         Self {
             filter,

@@ -23,7 +23,6 @@ fn has_run(task: &Task) -> bool {
 
 /// Returns the tasks whose logs hold a replica's latest output: the newest task that has run, and any newer tasks that
 /// are assigned to a node. `history` lists the replica's tasks, oldest first.
-#[must_use]
 pub fn latest<'a>(history: &[&'a Task]) -> Vec<&'a Task> {
     let first = history.iter().rposition(|task| has_run(task)).unwrap_or_default();
     history[first..].iter().copied().filter(|task| task.node.is_some()).collect()
@@ -31,7 +30,6 @@ pub fn latest<'a>(history: &[&'a Task]) -> Vec<&'a Task> {
 
 /// Returns the last task that ran before a replica's newest task, as `kubectl logs --previous` does for a container.
 /// `history` lists the replica's tasks, oldest first.
-#[must_use]
 pub fn previous<'a>(history: &[&'a Task]) -> Option<&'a Task> {
     let (_, earlier) = history.split_last()?;
     earlier.iter().copied().rfind(|task| has_run(task))

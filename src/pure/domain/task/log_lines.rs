@@ -33,7 +33,6 @@ pub struct ContainerLogLine<T> {
 
 /// Whether more of the line may follow this part. A part may exceed the engine's size: `json-file` replaces each byte that is not
 /// UTF-8 by three.
-#[must_use]
 pub fn is_continued(part: &[u8]) -> bool {
     part.len() >= ENGINE_LINE_PART_BYTES && !part.ends_with(b"\n")
 }

@@ -21,7 +21,6 @@ pub enum PauseReason {
 
 impl PauseReason {
     /// Parses the message of a task's status. Returns `None` if it records no pause.
-    #[must_use]
     pub fn from_message(message: &str) -> Option<Self> {
         match message {
             USER => Some(Self::User),
@@ -42,7 +41,6 @@ impl fmt::Display for PauseReason {
 
 impl TaskStatus {
     /// Why the task was paused, if it was. A task that fails while it is paused keeps the reason.
-    #[must_use]
     pub fn pause_reason(&self) -> Option<PauseReason> {
         PauseReason::from_message(&self.message)
     }

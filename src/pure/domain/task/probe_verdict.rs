@@ -19,7 +19,6 @@ pub enum ProbeVerdict<'a> {
 
 impl ProbeKind {
     /// Formats the reason for a failure of this probe as it is stored in a task's error text.
-    #[must_use]
     pub fn failure_text(self, reason: &str) -> String {
         format!("{} probe: {reason}", self.as_str())
     }
@@ -27,7 +26,6 @@ impl ProbeKind {
 
 impl Task {
     /// Returns the verdict of a probe that the task's spec defines.
-    #[must_use]
     pub fn probe_verdict(&self, kind: ProbeKind) -> ProbeVerdict<'_> {
         let (state, error) = (self.status.state, &self.status.error);
         // The reason may quote a command's output, so only the first probe that the text names has failed.

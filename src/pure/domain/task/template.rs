@@ -24,7 +24,6 @@ pub struct TemplateNode<'a> {
 }
 
 /// Returns the host name that a spec gives to a task on a node; `None` if it gives none, or its template is invalid.
-#[must_use]
 pub fn hostname(task: &Task, spec: &ServiceSpec, node: &Node) -> Option<String> {
     let text = &spec.task_template.container_spec.hostname;
     if !text.contains("{{") {
@@ -44,7 +43,6 @@ pub fn hostname(task: &Task, spec: &ServiceSpec, node: &Node) -> Option<String> 
 
 /// Evaluates the template functions that are specific to Docker's service specs: those that the CLI's `--format`
 /// templates lack or define differently.
-#[must_use]
 pub fn function(name: &str, arguments: &[Value]) -> Option<Result<Value, TemplateError>> {
     match (name, arguments) {
         ("join", [Value::String(between), parts @ ..]) => {
@@ -72,7 +70,6 @@ pub fn function(name: &str, arguments: &[Value]) -> Option<Result<Value, Templat
 }
 
 /// The values that templates can read.
-#[must_use]
 pub fn template_values(task: &Task, spec: &ServiceSpec, node: TemplateNode<'_>) -> Value {
     let mut labels = json!(spec.labels);
     labels[ELSE] = "".into();

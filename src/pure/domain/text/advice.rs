@@ -41,7 +41,6 @@ impl CommandHost {
     }
 
     /// Reads the host from the text that follows a command's closing backtick.
-    #[must_use]
     pub fn read(text: &str) -> Option<Self> {
         let text = text.strip_prefix(' ')?;
         Self::ALL.into_iter().find(|host| {

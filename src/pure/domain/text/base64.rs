@@ -14,22 +14,16 @@ const DECODER: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::RequireCanonical),
 );
 
-/// Encodes bytes.
-#[must_use]
 pub fn encode(bytes: &[u8]) -> String {
     general_purpose::STANDARD.encode(bytes)
 }
 
 /// Encodes bytes in the URL-safe alphabet, for HTTP headers.
-#[must_use]
 pub fn encode_url(bytes: &[u8]) -> String {
     general_purpose::URL_SAFE.encode(bytes)
 }
 
 /// Decodes a text; line breaks are skipped.
-///
-/// # Errors
-/// Go's error text, with the offset of the first invalid byte.
 pub fn decode(text: &str) -> Result<Vec<u8>, String> {
     let is_broken = text.contains(['\r', '\n']);
     let whole = if is_broken {
@@ -49,7 +43,6 @@ pub fn decode(text: &str) -> Result<Vec<u8>, String> {
 }
 
 /// Decodes unpadded URL-safe Base64, as used in JWTs.
-#[must_use]
 pub fn decode_url(text: &str) -> Option<Vec<u8>> {
     general_purpose::URL_SAFE_NO_PAD.decode(text).ok()
 }

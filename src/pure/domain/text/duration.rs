@@ -23,9 +23,6 @@ pub enum DurationSyntax {
 
 impl DurationSyntax {
     /// Parses a duration that is not negative.
-    ///
-    /// # Errors
-    /// Returns an error message in Go's wording if the text is not a valid duration.
     pub fn parse(self, text: &str) -> Result<Duration, String> {
         if let Some(seconds) = text.parse().ok().filter(|_| self != Self::Docker) {
             return Ok(Duration::from_secs(seconds));
@@ -66,15 +63,11 @@ impl DurationSyntax {
     }
 
     /// Parses a duration for a field that holds nanoseconds.
-    ///
-    /// # Errors
-    /// As [`Self::parse`], and for a duration of more than 584 years.
     pub fn parse_nanos(self, text: &str) -> Result<Nanos, String> {
         u64::try_from(self.parse(text)?.as_nanos()).map(Nanos).map_err(|_| invalid(text))
     }
 
     /// Parses a duration, rounded down to milliseconds.
-    #[must_use]
     pub fn parse_millis(self, text: &str) -> Option<u64> {
         self.parse(text).ok()?.as_millis().try_into().ok()
     }
@@ -85,9 +78,6 @@ fn invalid(text: &str) -> String {
 }
 
 /// Parses the value of a flag or a stack file key that Docker does not define.
-///
-/// # Errors
-/// As [`DurationSyntax::parse_nanos`].
 pub fn parse_extended(text: &str) -> Result<Nanos, String> {
     DurationSyntax::Extended.parse_nanos(text)
 }

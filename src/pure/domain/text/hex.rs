@@ -1,14 +1,12 @@
 //! Hexadecimal encoding with lower-case digits.
 
 /// Encodes each byte as two hexadecimal digits.
-#[must_use]
 pub fn encode(bytes: &[u8]) -> String {
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
     digits.filter_map(|digit| char::from_digit(u32::from(digit), 16)).collect()
 }
 
 /// Decodes pairs of lower-case hexadecimal digits; `None` for any other text.
-#[must_use]
 pub fn decode(text: &str) -> Option<Vec<u8>> {
     let digit = |byte: &u8| match byte {
         b'0'..=b'9' => Some(byte - b'0'),

@@ -25,9 +25,6 @@ pub struct InvalidSearchPattern(String);
 
 impl SearchPattern {
     /// Creates the pattern that finds a plain text, ignoring case.
-    ///
-    /// # Errors
-    /// Fails if the text is too long.
     pub fn case_insensitive_literal(text: &str) -> Result<Self, InvalidSearchPattern> {
         let mut pattern = "(?i)".to_owned();
         for character in text.chars() {
@@ -40,13 +37,11 @@ impl SearchPattern {
     }
 
     /// The pattern as the user wrote it.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
     /// Whether the pattern matches any part of a text.
-    #[must_use]
     pub fn is_match(&self, text: &[u8]) -> bool {
         self.regex.is_match(text)
     }

@@ -133,7 +133,6 @@ pub fn replace_matches<'a>(
 }
 
 /// Replaces every occurrence of any of the words. The replacement is not searched again.
-#[must_use]
 pub fn replace_words(text: &str, words: &[String], replacement: &str) -> String {
     let set = WordSet::new(words.iter().filter(|it| it.len() <= text.len()).map(|it| it.bytes()));
     replace_matches(text, set.find(text.bytes(), |_, _| false), |_| replacement)

@@ -1,7 +1,6 @@
 //! Quoting for the command lines that messages advise, and for those that a remote shell runs.
 
 /// Returns a text as one word of a POSIX shell. It gets quotes only if it needs them.
-#[must_use]
 pub fn quote(word: &str) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "_@%+=:,./-".contains(it);
     // zsh expands a leading `=`.
@@ -13,7 +12,6 @@ pub fn quote(word: &str) -> String {
 }
 
 /// Returns texts as the words of a command line.
-#[must_use]
 pub fn join(words: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     Vec::from_iter(words.into_iter().map(|word| quote(word.as_ref()))).join(" ")
 }

@@ -1,7 +1,6 @@
 //! Detects misspelled names, for "did you mean" suggestions.
 
 /// Whether `given` is probably a misspelling of `known`: an edit distance of at most 2, or 1 for short names.
-#[must_use]
 pub fn is_misspelling(known: &str, given: &str) -> bool {
     edit_distance_if_near(known, given).is_some()
 }

@@ -10,9 +10,6 @@ const MAX_NAME: usize = 255;
 const MAX_TAG: usize = 128;
 
 /// Whether a text is an image reference.
-///
-/// # Errors
-/// Returns the reason why the text is not a valid image reference.
 pub(super) fn check(text: &str) -> Result<(), String> {
     let ImageReference { repository: name, tag, digest, .. } = ImageReference::parse(text);
     if digest.is_some_and(|digest| !is_digest(digest)) {

@@ -29,7 +29,6 @@ pub struct ReferencedObjects<'a> {
 }
 
 /// Returns the fields for which every node would reject or fail to start the tasks of a spec.
-#[must_use]
 pub fn problems(spec: &ServiceSpec, objects: &ReferencedObjects<'_>) -> Vec<InvalidField> {
     let (template, sample) = (&spec.task_template, SampleTask::of(spec));
     let is_in = |network: &str| template.networks.iter().any(|it| it.target == network);

@@ -182,32 +182,27 @@ pub struct StandbyCopy {
 
 impl StandbyCopy {
     /// Whether the copy has every write of a node that is shutting down, or has done so.
-    #[must_use]
     pub fn has_last_writes_of(&self, source: &Node) -> bool {
         self.after_stop.is_some() && self.after_stop == source.writers_stopped_at()
     }
 
     /// Returns what remains of the standby copy once the copy on `node` is the current one, of which it knows no serial.
-    #[must_use]
     pub fn for_data_on(&self, node: NodeId) -> Option<Self> {
         (self.node != node).then(|| Self { serial: 0, after_stop: None, ..self.clone() })
     }
 
     /// Whether the standby copy is due for its next update.
-    #[must_use]
     pub const fn is_due(&self, now: Timestamp) -> bool {
         now.since(self.copied).as_secs() >= self.every
     }
 
     /// Whether the standby copy has its own schedule, rather than that of a failover group, and is due for an update.
     #[doc(hidden)]
-    #[must_use]
     pub const fn is_scheduled_and_due(&self, now: Timestamp) -> bool {
         !self.is_for_failover && self.is_due(now)
     }
 
     /// Whether the volume's standby copy has gone without an update for long enough to warn about it.
-    #[must_use]
     pub const fn is_stale(&self, now: Timestamp) -> bool {
         now.since(self.copied).as_secs()
             > self.every.saturating_mul(2).saturating_add(STANDBY_GRACE_SECONDS)
@@ -226,21 +221,18 @@ fn engine_of(node: &Node) -> String {
 
 /// Whether a node is the same host that left the cluster under this name and engine ID. Cloned machines may share an
 /// engine ID, so the name must match too.
-#[must_use]
 pub fn is_same_host(node: &Node, (host, engine): (&str, &str)) -> bool {
     !engine.is_empty() && engine_of(node) == engine && node.title() == host
 }
 
 impl VolumeClaim {
     /// The manager that is currently moving or restoring the volume.
-    #[must_use]
     pub fn maintenance_manager(&self) -> Option<NodeId> {
         self.maintenance.map(|it| it.by).or_else(|| Some(self.switch.as_ref()?.by))
     }
 
     /// Creates the first volume claim for a service replica: the record of the node and the volume that hold the
     /// replica's data.
-    #[must_use]
     pub fn new(id: ClaimId, (service, slot): (&str, Slot), volume: &str, node: &Node) -> Self {
         Self {
             id,
@@ -272,7 +264,6 @@ impl VolumeClaim {
     /// Returns the volume claim (the record of a volume's location) for a volume that a user has created on a chosen
     /// node. The claim belongs to no service. As with the claim of a removed service, services that later mount the
     /// volume are scheduled on that node.
-    #[must_use]
     pub fn reservation(id: ClaimId, volume: &str, node: &Node, data_set: VolumeDataSetId) -> Self {
         let claim = Self::new(id, ("", Slot::Number(1)), volume, node);
         Self { role: Some(VolumeClaimRole::Writer), data_set: Some(data_set), ..claim }
@@ -280,14 +271,12 @@ impl VolumeClaim {
 
     /// Returns the service and replica that own the volume's data, such as `db.1`; `None` if a user created the volume on
     /// a chosen node and it belongs to no service.
-    #[must_use]
     pub fn owner(&self) -> Option<String> {
         (!self.service.is_empty())
             .then(|| super::lineage::VolumeLineage::key(&self.service, self.slot))
     }
 
     /// Whether a move or a restore keeps tasks from using the volume now.
-    #[must_use]
     pub const fn is_in_maintenance(&self) -> bool {
         self.maintenance.is_some() || self.switch.is_some()
     }

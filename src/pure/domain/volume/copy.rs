@@ -36,7 +36,6 @@ pub enum InactiveVolumeCopyKind {
 
 impl InactiveVolumeCopyKind {
     /// The kind's name in lists and messages.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Standby => "standby",
@@ -65,7 +64,6 @@ impl NonCurrentCopyMarker {
         Self { kind: InactiveVolumeCopyKind::Incomplete, as_of: Timestamp(0), data_set: None };
 
     /// The content of the marker file.
-    #[must_use]
     pub fn text(&self) -> String {
         let headline = self.kind.headline();
         match self.data_set {
@@ -76,7 +74,6 @@ impl NonCurrentCopyMarker {
 
     /// Parses the marker file of a volume copy. The file's modification time is the point in time that the copy reflects.
     /// Unrecognised content is treated as an incomplete copy.
-    #[must_use]
     pub fn parse(text: &str, modified: Timestamp) -> Self {
         let mut lines = text.lines();
         let headline = lines.next().unwrap_or_default();
@@ -128,7 +125,6 @@ impl ExistingVolumeCopy {
 
     /// Decides how to handle a node's existing volume data when a copy arrives. The existing data may only be overwritten
     /// by newer data of the same data set (the same history of writes).
-    #[must_use]
     pub fn action(self, incoming: Option<VolumeDataSetId>) -> ExistingVolumeCopyAction {
         let is_replaceable = |marker: NonCurrentCopyMarker| match marker.kind {
             InactiveVolumeCopyKind::Incomplete => true,

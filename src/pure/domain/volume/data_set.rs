@@ -39,7 +39,6 @@ impl VolumeDataOrigin {
     const ALL: [Self; 4] = [Self::Empty, Self::Existing, Self::Copy, Self::Restore];
 
     /// The prefix that stands for this origin in the text form of a volume data ID, such as `new` in `new-1a2b3c4d`.
-    #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Empty => "new",
@@ -52,7 +51,6 @@ impl VolumeDataOrigin {
 
 impl VolumeDataSetId {
     /// Creates a volume data ID from the data's origin and the first four of the `random` bytes.
-    #[must_use]
     pub const fn new(origin: VolumeDataOrigin, random: [u8; 16]) -> Self {
         Self { origin, id: u32::from_be_bytes([random[0], random[1], random[2], random[3]]) }
     }

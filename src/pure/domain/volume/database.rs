@@ -43,7 +43,6 @@ pub enum VersionMismatch {
 
 impl DatabaseVersion {
     /// Reads the version from the tag of a well-known image; `None` for a tag such as `latest`.
-    #[must_use]
     pub fn of_image(image: &str) -> Option<Self> {
         let ImageReference { name, tag: Some(tag), .. } = ImageReference::parse(image) else {
             return None;
@@ -63,7 +62,6 @@ impl DatabaseVersion {
     }
 
     /// Parses the content of the file `PG_VERSION` in a data directory.
-    #[must_use]
     pub fn of_postgres_files(content: &str) -> Option<Self> {
         Self::parse(DatabaseProduct::Postgres, content)
     }
@@ -82,7 +80,6 @@ impl DatabaseVersion {
     }
 
     /// Returns what this server does with the files of a version; `None` if it is its own, or that of another product.
-    #[must_use]
     pub fn mismatch(self, files: Self) -> Option<VersionMismatch> {
         let (series, of_files) = self.series.zip(files.series).unwrap_or_default();
         let order = (self.major, series).cmp(&(files.major, of_files));
@@ -110,9 +107,6 @@ impl fmt::Display for DatabaseVersion {
 }
 
 /// Checks that one of the `servers` on a volume can open one of the data directories that a restore would put there.
-///
-/// # Errors
-/// Returns the refusal with its remedy. `source` names the backup or volume with the files.
 pub fn check_restored_files(
     source: &str,
     files: &[DatabaseVersion],
@@ -155,7 +149,6 @@ impl ServiceSpec {
     }
 
     /// Returns the version of the database that has its data directory in the volume with this name or template.
-    #[must_use]
     pub fn database_in(&self, source: &str) -> Option<DatabaseVersion> {
         self.database_mounts().find(|(mount, _)| mount.source == source)?.1
     }

@@ -35,7 +35,6 @@ pub enum InvalidFailoverPolicy {
 
 impl InvalidFailoverPolicy {
     /// Returns the error message, given the names under which the user has set the interval and the maximum age.
-    #[must_use]
     pub fn message(self, every: &str, max_age: &str) -> String {
         match self {
             Self::IntervalTooShort => {
@@ -48,9 +47,6 @@ impl InvalidFailoverPolicy {
 
 impl FailoverPolicy {
     /// Creates a policy without a bandwidth limit.
-    ///
-    /// # Errors
-    /// Fails if the interval or the maximum age is too short.
     pub fn new(every: Duration, max_age: Option<Duration>) -> Result<Self, InvalidFailoverPolicy> {
         let whole_seconds = |length: Duration| Duration::from_secs(length.as_secs());
         let every = whole_seconds(every);
@@ -66,9 +62,6 @@ impl FailoverPolicy {
     }
 
     /// Reads the policy from a service's labels; `None` if the service has no failover labels.
-    ///
-    /// # Errors
-    /// Returns a message that names the invalid label, or what the service lacks for a failover.
     pub fn of(spec: &ServiceSpec) -> Result<Option<Self>, String> {
         let duration = |key: &str| {
             let parsed = spec.labels.get(key).map(|it| DurationSyntax::Extended.parse(it.trim()));
@@ -128,26 +121,22 @@ pub struct FailoverRecord {
 impl FailoverRecord {
     /// The length of the period that includes all missing writes, in seconds and rounded up. It lasts until the lost node
     /// had certainly stopped writing, which no failover precedes.
-    #[must_use]
     pub fn missing_seconds(&self) -> u64 {
         seconds_rounded_up(self.fenced_at.unwrap_or(self.at).since(self.copied))
     }
 
     /// Whether the standby copy had every write, because it was made after the writers had stopped.
-    #[must_use]
     pub fn is_lossless(&self) -> bool {
         self.missing_seconds() == 0
     }
 
     /// The age of the standby copy when the node was found to be down, in seconds and rounded up.
-    #[must_use]
     pub fn copy_age_seconds(&self) -> u64 {
         seconds_rounded_up(self.lost_at.since(self.copied))
     }
 }
 
 /// Converts a duration to seconds, so that a loss of data is never understated.
-#[must_use]
 pub fn seconds_rounded_up(length: Duration) -> u64 {
     length.as_secs().saturating_add(u64::from(length.subsec_nanos() > 0))
 }

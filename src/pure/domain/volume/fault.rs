@@ -22,7 +22,6 @@ pub enum VolumeFault {
 
 impl VolumeFault {
     /// Whether the copy can be read and has every write, so that its standby copy can get the last ones.
-    #[must_use]
     pub const fn has_all_writes(self) -> bool {
         matches!(self, Self::Disk(DiskFault::Full))
     }
@@ -69,7 +68,6 @@ pub struct NumberedStandbyVersion {
 impl NumberedStandbyVersion {
     /// Whether the managers have lost the record of this version, given the one that they know. A later serial alone belongs to
     /// an update that was not installed, and a later time alone to a copy that was made by hand.
-    #[must_use]
     pub fn is_later_than(self, known: Self) -> bool {
         self.as_of > known.as_of && self.serial > known.serial
     }
@@ -95,7 +93,6 @@ pub struct VolumeFaultReport {
 }
 
 impl VolumeFaultReport {
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -114,7 +111,6 @@ impl VolumeFaultReport {
     }
 
     /// The first volume whose disk hangs or fails.
-    #[must_use]
     pub fn broken_disk(&self) -> Option<(&str, DiskFault)> {
         let mut faults = self.disks.iter().map(|(volume, it)| (volume.as_str(), it.fault));
         faults.find(|(_, fault)| *fault != DiskFault::Full)
@@ -123,13 +119,11 @@ impl VolumeFaultReport {
 
 impl Node {
     /// The faults that the node has last reported.
-    #[must_use]
     pub fn volume_faults(&self) -> Option<&VolumeFaultReport> {
         self.description.as_ref().map(|it| &it.volume_faults)
     }
 
     /// Whether the disk of one of the node's volumes hangs or fails.
-    #[must_use]
     pub fn has_broken_disk(&self) -> bool {
         self.volume_faults().is_some_and(|it| it.broken_disk().is_some())
     }

@@ -42,7 +42,6 @@ pub struct HostPathOptions {
 
 impl HostPathOptions {
     /// Returns the source of a bind mount without the subpath; `None` if the source does not end with the subpath.
-    #[must_use]
     pub fn root<'a>(&self, source: &'a str) -> Option<&'a str> {
         if self.subpath.is_empty() {
             return Some(source);
@@ -54,9 +53,6 @@ impl HostPathOptions {
 #[doc(hidden)]
 impl Mount {
     /// The requirements on the source of a bind mount; the default for other mounts.
-    ///
-    /// # Errors
-    /// Returns a message for the user if the options are invalid or do not match the source.
     pub fn host_path_options(&self) -> Result<HostPathOptions, String> {
         let given = self.extra.get(HOST_PATH_OPTIONS).filter(|_| self.kind == MountKind::Bind);
         let Some(given) = given else { return Ok(HostPathOptions::default()) };
@@ -76,7 +72,6 @@ impl Mount {
     }
 
     /// Whether a missing source of a bind mount is created as a directory (`BindOptions.CreateMountpoint`).
-    #[must_use]
     pub fn creates_mountpoint(&self) -> bool {
         self.extra.get("BindOptions").is_some_and(|options| options["CreateMountpoint"] == true)
     }

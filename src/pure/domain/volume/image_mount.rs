@@ -31,28 +31,22 @@ impl Mount {
     }
 
     /// Returns the cluster image that the mount shows; `None` if the mount is not an image mount.
-    #[must_use]
     pub fn mounted_image(&self) -> Option<ClusterImageReference> {
         let source = (self.kind == MountKind::Cluster).then_some(&self.source)?;
         ClusterImageReference::parse(source).ok().flatten()
     }
 
     /// Whether the mount has the options of an image mount, or a cluster image as its source.
-    #[must_use]
     pub fn is_image_mount(&self) -> bool {
         self.extra.contains_key(IMAGE_OPTIONS) || self.mounted_image().is_some()
     }
 
     /// Returns the file or directory of the image that an image mount shows; empty for the whole image.
-    #[must_use]
     pub fn image_subpath(&self) -> &str {
         self.extra.get(IMAGE_OPTIONS).and_then(|it| it["Subpath"].as_str()).unwrap_or_default()
     }
 
     /// Checks the subpath and the options of an image mount.
-    ///
-    /// # Errors
-    /// Returns a message for the user if the subpath leaves the image, or the mount has options of another type.
     pub(crate) fn check_image_options(&self) -> Result<(), String> {
         let is_set = |name: &&str| self.extra.get(*name).is_some_and(|it| !it.is_null());
         match ["BindOptions", "VolumeOptions", "TmpfsOptions"].into_iter().find(is_set) {
@@ -64,9 +58,6 @@ impl Mount {
 
 impl ImageContent {
     /// Returns the layer that an image mount unpacks.
-    ///
-    /// # Errors
-    /// Returns a message for the user unless the image consists of one layer, which is the same for all its platforms.
     pub fn mounted_layer(&self) -> Result<ImageLayer, &'static str> {
         match self.platforms.first().map(|it| it.layers.as_slice()) {
             Some([layer]) if self.platforms.iter().all(|it| it.layers == [*layer]) => Ok(*layer),

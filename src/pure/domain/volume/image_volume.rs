@@ -15,7 +15,6 @@ use crate::container::{ContainerSpec, Mount, MountKind};
 pub type ImageVolumes = BTreeMap<String, BTreeSet<String>>;
 
 /// The `VOLUME`s in the `Config` field of the engine's image description.
-#[must_use]
 pub fn declared_volumes(config: &Value) -> BTreeSet<String> {
     config["Volumes"].as_object().into_iter().flat_map(|paths| paths.keys().cloned()).collect()
 }
@@ -46,7 +45,6 @@ impl ServiceSpec {
     }
 
     /// Returns a warning for each `VOLUME` below a persistent mount, for the images in `known`.
-    #[must_use]
     pub fn image_volume_warnings(&self, known: &ImageVolumes) -> Vec<String> {
         let mut warnings = Vec::new();
         for container in self.task_template.containers() {

@@ -29,7 +29,6 @@ pub enum FencingMode {
 
 impl FencingMode {
     /// The standby node that renews the lease, if any.
-    #[must_use]
     pub const fn standby(self) -> Option<NodeId> {
         match self {
             Self::Standby(node) => Some(node),
@@ -99,7 +98,6 @@ pub struct VolumeLease {
 
 impl VolumeLease {
     /// How the source fences the volume's writers.
-    #[must_use]
     pub fn mode(&self) -> FencingMode {
         self.standby.map_or(FencingMode::NoSuccessor, FencingMode::Standby)
     }
@@ -132,7 +130,6 @@ pub struct VolumeLeaseReport {
 
 impl VolumeLeaseReport {
     /// Whether there is nothing to report.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -165,25 +162,21 @@ pub struct ExpiredLease {
 
 impl Node {
     /// The node's latest report about volume leases.
-    #[must_use]
     pub fn volume_leases(&self) -> Option<&VolumeLeaseReport> {
         self.description.as_ref().map(|it| &it.volume_leases)
     }
 
     /// When the node stopped the writers of its volumes with failover, if its host is shutting down or has done so.
-    #[must_use]
     pub fn writers_stopped_at(&self) -> Option<Timestamp> {
         self.volume_leases()?.stopped_at
     }
 
     /// Whether the node says that its tasks are fenced without its daemon.
-    #[must_use]
     pub fn has_lease_watchdog(&self) -> bool {
         self.volume_leases().is_some_and(|it| it.has_watchdog)
     }
 
     /// Whether a task on a node that is down may go on running beyond its lease, because no process there stops it.
-    #[must_use]
     pub fn has_stopped_fencing(&self, mode: FencingMode) -> bool {
         let is_suspended = self.volume_leases().is_some_and(|it| it.suspended_at.is_some());
         let has_exited = self.status.reason() == Some(UnreachableReason::DaemonClosed);
@@ -197,19 +190,16 @@ impl Node {
     }
 
     /// Whether the node says that it follows a task's exemption from fencing.
-    #[must_use]
     pub fn confirms_exemption(&self, task: TaskId) -> bool {
         self.volume_leases().is_some_and(|it| it.exempt.contains(&task))
     }
 
     /// Whether the node may leave a task unfenced: from the grant of an exemption until the node has confirmed its end.
-    #[must_use]
     pub fn may_exempt(&self, task: &Task) -> bool {
         task.is_fencing_exempt || self.confirms_exemption(task.id)
     }
 
     /// How the node says that it fences the writers of a volume, if they do not depend on the leader.
-    #[must_use]
     pub fn fencing_of(&self, volume: &str) -> Option<FencingMode> {
         self.volume_leases()?.held.get(volume).copied()
     }

@@ -23,13 +23,11 @@ pub struct VolumeLineage(BTreeMap<String, Timestamp>);
 
 impl VolumeLineage {
     /// The name under which a lineage records a slot, such as `db.1`.
-    #[must_use]
     pub fn key(service: &str, slot: Slot) -> String {
         format!("{service}.{slot}")
     }
 
     /// Whether nothing is known of the copy.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -40,19 +38,16 @@ impl VolumeLineage {
     }
 
     /// When the copy became the current one of a slot.
-    #[must_use]
     pub fn since(&self, slot: &str) -> Option<Timestamp> {
         self.0.get(slot).copied()
     }
 
     /// When the copy last became the current one of any slot.
-    #[must_use]
     pub fn latest(&self) -> Option<Timestamp> {
         self.0.values().max().copied()
     }
 
     /// If a slot went on with this copy after it had the other one, returns when that was.
-    #[must_use]
     pub fn succeeded(&self, other: &Self) -> Option<Timestamp> {
         let is_later = |(slot, since): &(&String, &Timestamp)| {
             other.since(slot).is_some_and(|earlier| earlier < **since)

@@ -45,7 +45,6 @@ pub enum VolumeAffinity {
 
 impl VolumeAffinity {
     /// Classifies a mount by its volume's label, else by its service's label, else by its driver, mode and path.
-    #[must_use]
     pub fn of(mount: &Mount, service: &Labels) -> Self {
         if mount.kind != MountKind::Volume || mount.source.is_empty() {
             return Self::Free;
@@ -71,7 +70,6 @@ impl VolumeAffinity {
     }
 
     /// Parses a value of the `swarm.data` label.
-    #[must_use]
     pub fn named(label: &str) -> Option<Self> {
         match label {
             "bind" => Some(Self::Binds),
@@ -94,13 +92,11 @@ impl VolumeAffinity {
     }
 
     /// Whether the task keeps data in the volume that must not be lost.
-    #[must_use]
     pub fn is_writer(self) -> bool {
         self >= Self::Shared
     }
 
     /// Whether the task may only run on a node that has the current copy of the volume, if there is one.
-    #[must_use]
     pub fn needs_current_copy(self) -> bool {
         self >= Self::Guessed
     }
@@ -110,7 +106,6 @@ impl VolumeAffinity {
 impl Mount {
     /// Whether the mount is a named volume that outlives its task. The node removes two kinds of volumes with the task:
     /// anonymous volumes, and volumes that are named after the task and labelled `swarm.data=free`.
-    #[must_use]
     pub fn is_persistent_volume(&self) -> bool {
         let suffix = self.source.strip_prefix(TASK_VOLUME_PREFIX);
         let is_ephemeral = suffix.is_some_and(|suffix| !suffix.contains("{{"))
@@ -127,7 +122,6 @@ fn label_of<'a>(mount: &'a Mount, service: &'a Labels) -> Option<&'a str> {
 }
 
 /// Whether a path suggests that its content can be recreated: `/var/log` and `/app/.cache`, but not `/kafka/logs`.
-#[must_use]
 pub fn is_replaceable_path(path: &str) -> bool {
     let path = path.trim_end_matches('/');
     let directory = path.rsplit('/').next().unwrap_or_default();
@@ -156,14 +150,12 @@ pub struct NodeBoundVolume {
 
 impl NodeBoundVolumeTemplate {
     /// Expands the volume's name for one slot of a service; `None` if the name differs for each task or node.
-    #[must_use]
     pub fn of_slot(&self, service: &str, slot: Slot) -> Option<NodeBoundVolume> {
         let name = volume_name(&self.source, service, slot)?;
         Some(NodeBoundVolume { source: self.source.clone(), name, tie: self.tie })
     }
 
     /// The volume's name, if all slots have the same one.
-    #[must_use]
     pub fn common_name(&self, service: &str) -> Option<String> {
         let name = |number| volume_name(&self.source, service, Slot::Number(number));
         name(1).filter(|first| Some(first) == name(2).as_ref())
@@ -174,7 +166,6 @@ impl NodeBoundVolumeTemplate {
 impl ServiceSpec {
     /// Lists the named volumes, across all containers of a task, that tie the task to the node that holds them. `labels`
     /// must be the labels of the service's current spec, because a label change does not replace running tasks.
-    #[must_use]
     pub fn tied_sources(&self, labels: &Labels) -> Vec<NodeBoundVolumeTemplate> {
         let mut all: Vec<NodeBoundVolumeTemplate> = Vec::new();
         let mounts = self.task_template.containers().flat_map(|it| &it.mounts);
@@ -190,7 +181,6 @@ impl ServiceSpec {
     }
 
     /// The volumes that bind a slot's tasks to a node, according to this spec's own labels.
-    #[must_use]
     pub fn tied_volumes(&self, slot: Slot) -> Vec<NodeBoundVolume> {
         let sources = self.tied_sources(&self.labels);
         sources.iter().filter_map(|it| it.of_slot(&self.name, slot)).collect()
@@ -198,7 +188,6 @@ impl ServiceSpec {
 
     /// The names of the volumes that all replicas of the service share, and that require a task to run on the node with
     /// the up-to-date copy.
-    #[must_use]
     pub fn common_volumes(&self) -> BTreeSet<String> {
         let sources = self.tied_sources(&self.labels);
         let needed = sources.iter().filter(|it| it.tie.needs_current_copy());
@@ -221,14 +210,12 @@ impl ServiceSpec {
 
     /// Whether the spec requires that its replicas do not share one copy of a volume, even if other services mount the
     /// volume too.
-    #[must_use]
     pub fn separates_slots(&self) -> bool {
         let placement = self.task_template.placement.as_ref();
         self.is_once() || placement.is_some_and(|it| it.max_replicas > 0)
     }
 
     /// The unknown values of the `swarm.data` label in the spec.
-    #[must_use]
     pub fn unknown_data_labels(&self) -> BTreeSet<&str> {
         let mounts = self.task_template.containers().flat_map(|it| &it.mounts);
         let labels = mounts.filter_map(|mount| label_of(mount, &self.labels));

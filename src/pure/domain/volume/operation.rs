@@ -39,8 +39,6 @@ pub struct VolumeOperationRecord {
 }
 
 impl VolumeOperationRecord {
-    /// Creates the record of an operation that is starting.
-    #[must_use]
     pub const fn new(
         id: String,
         volume: String,
@@ -87,7 +85,6 @@ pub enum VolumeOperationKind {
 
 impl VolumeOperationKind {
     /// The action in the operation's audit records, which is the last segment of its API route.
-    #[must_use]
     pub const fn audit_action(self) -> &'static str {
         match self {
             Self::Backup => "backup",

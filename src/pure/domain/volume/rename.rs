@@ -25,14 +25,12 @@ fn independent_name(source: &str, service: &str) -> String {
 }
 
 impl FormerVolume<'_> {
-    #[must_use]
     pub fn name(&self) -> String {
         independent_name(self.source, self.service)
     }
 }
 
 /// Says that the volume `source` of a spec lacks the data of a former one, and how to keep that.
-#[must_use]
 pub fn new_volume_warning(spec: &ServiceSpec, source: &str, former: &FormerVolume<'_>) -> String {
     let (new, old, owner) = (independent_name(source, &spec.name), former.name(), former.service);
     let fact = format!("volume {new} starts empty, and the data of {owner} is in volume {old}");
@@ -56,7 +54,6 @@ pub fn new_volume_warning(spec: &ServiceSpec, source: &str, former: &FormerVolum
 impl ServiceSpec {
     /// Returns a mount of this spec that another service must not use while `other` does: both write there, and the volume allows
     /// one writer, or this service is a database or runs at most once.
-    #[must_use]
     pub fn exclusive_mount_shared_with(&self, other: &Self) -> Option<&Mount> {
         let name = |spec: &Self, mount: &Mount| {
             let name = volume_name(&mount.source, &spec.name, Slot::Number(1));

@@ -21,9 +21,6 @@ pub enum MissingSubpathPolicy {
 }
 
 /// Checks that the text of a subpath cannot refer to anything outside its volume.
-///
-/// # Errors
-/// Returns a message for the user if the subpath is absolute, or contains `..` or control characters.
 pub fn check(subpath: &str) -> Result<(), String> {
     let problem = if subpath.starts_with('/') {
         "is absolute: remove the leading slash"
@@ -39,7 +36,6 @@ pub fn check(subpath: &str) -> Result<(), String> {
 
 /// Whether two subpaths of one volume can show the same files: one contains the other, or one has a template. The empty
 /// subpath stands for the whole volume.
-#[must_use]
 pub fn overlap(one: &str, other: &str) -> bool {
     let is_name = |component: &&str| !matches!(*component, "" | ".");
     let mut pairs = one.split('/').filter(is_name).zip(other.split('/').filter(is_name));
@@ -49,7 +45,6 @@ pub fn overlap(one: &str, other: &str) -> bool {
 #[doc(hidden)]
 impl Mount {
     /// The path inside the volume that is mounted, before template expansion; `None` if the whole volume is mounted.
-    #[must_use]
     pub fn subpath(&self) -> Option<&str> {
         let subpath = self.extra.get("VolumeOptions")?.get(SUBPATH)?.as_str()?;
         (self.kind == MountKind::Volume && !subpath.is_empty()).then_some(subpath)
@@ -57,7 +52,6 @@ impl Mount {
 
     /// Whether the task fails or the directory is created if the mount's subpath does not exist. A per-task volume, such
     /// as an `emptyDir`, starts empty, so its subpaths are always created.
-    #[must_use]
     pub fn missing_subpath_policy(&self) -> MissingSubpathPolicy {
         if self.is_task_volume() || self.extra.get(CREATE_SUBPATH) == Some(&Value::Bool(true)) {
             MissingSubpathPolicy::Create
@@ -67,14 +61,12 @@ impl Mount {
     }
 
     /// The mount's subpath, if it is created when it does not exist.
-    #[must_use]
     pub fn created_subpath(&self) -> Option<&str> {
         self.subpath().filter(|_| self.missing_subpath_policy() == MissingSubpathPolicy::Create)
     }
 
     /// Whether this mount shows only files that another mount shows too. A directory below the other's subpath does not
     /// count, because it may be a symbolic link to any part of the volume.
-    #[must_use]
     pub fn is_contained_in(&self, other: &Self) -> bool {
         self.source == other.source
             && (other.subpath().is_none() || other.subpath() == self.subpath())

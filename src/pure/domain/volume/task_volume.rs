@@ -40,13 +40,11 @@ impl Mount {
     }
 
     /// Whether the mount is a named volume that is removed with its task.
-    #[must_use]
     pub fn is_task_volume(&self) -> bool {
         self.kind == MountKind::Volume && !self.source.is_empty() && !self.is_persistent_volume()
     }
 
     /// Whether the mount is a task volume in memory. Its driver options give no more access than a tmpfs mount.
-    #[must_use]
     pub fn is_task_memory_volume(&self) -> bool {
         let driver = self.extra.get("VolumeOptions").map_or(&Value::Null, |it| &it["DriverConfig"]);
         let options = &driver["Options"];
@@ -68,7 +66,6 @@ impl Mount {
 impl TaskTemplate {
     /// Whether a task has a pause container, which holds its network namespace, keeps volumes mounted between the runs of
     /// its containers, and marks its task volumes for removal.
-    #[must_use]
     pub fn has_pause_container(&self) -> bool {
         let mut mounts = self.container_spec.mounts.iter();
         !self.companions.is_empty()
@@ -77,7 +74,6 @@ impl TaskTemplate {
 
     /// Whether the spec needs an agent that supports volume subpaths. An older agent would mount the wrong files: the
     /// whole volume instead of a subpath, or an in-memory volume without the files that an init container wrote.
-    #[must_use]
     pub fn needs_subpath_support(&self) -> bool {
         let init_containers = self.companions.iter().filter(|it| it.role == AuxiliaryRole::Init);
         self.containers().flat_map(|it| &it.mounts).any(|it| it.created_subpath().is_some())

@@ -62,7 +62,6 @@ fn share_of(mount: &Mount) -> Option<String> {
 
 impl DataLocation {
     /// Returns the location of a whole local volume.
-    #[must_use]
     pub fn volume(source: &str) -> Self {
         let (subpath, share) = Default::default();
         Self { kind: StorageKind::Volume, source: source.to_owned(), subpath, share }
@@ -90,7 +89,6 @@ impl DataLocation {
     }
 
     /// Whether two locations show the same files.
-    #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         (self.kind, &self.source, &self.subpath) == (other.kind, &other.source, &other.subpath)
             || !self.share.is_empty() && self.share == other.share
@@ -135,14 +133,12 @@ pub struct UnmountedData {
 
 impl UnmountedData {
     /// Returns the entry of the label `swarm.data.unmounted` that confirms this change, such as `db-data:/data`.
-    #[must_use]
     pub fn label_entry(&self) -> String {
         let source = join(&self.location.source, &self.location.subpath);
         if self.target.is_empty() { source } else { format!("{source}:{}", self.target) }
     }
 
     /// Whether the label `swarm.data.unmounted` of a spec says that the change is intended.
-    #[must_use]
     pub fn is_confirmed_by(&self, spec: &ServiceSpec) -> bool {
         let Some(label) = spec.labels.get(DATA_UNMOUNTED) else { return false };
         // The label is not split, because a path may contain commas.
@@ -153,7 +149,6 @@ impl UnmountedData {
     }
 
     /// Whether a spec has the data at its former path. If that path or its container is gone, any mount of the data counts.
-    #[must_use]
     pub fn is_mounted_by(&self, spec: &ServiceSpec) -> bool {
         if !self.target.is_empty() && container(spec, &self.container).is_some() {
             return self.replacement_in(spec).is_some_and(|it| it.is_same(&self.location));
@@ -163,7 +158,6 @@ impl UnmountedData {
     }
 
     /// Returns what a spec has at the data's former path; `None` if nothing there outlives a task.
-    #[must_use]
     pub fn replacement_in(&self, spec: &ServiceSpec) -> Option<DataLocation> {
         Some(shown_at(container(spec, &self.container)?, &self.target)?.1)
     }
@@ -193,7 +187,6 @@ fn shown_at<'a>(container: &'a ContainerSpec, path: &str) -> Option<(&'a Mount, 
 impl ServiceSpec {
     /// Whether the service keeps data in a mount: it may write there, and the files are neither a cache nor an interface of
     /// the host.
-    #[must_use]
     pub fn keeps_data_in(&self, mount: &Mount) -> bool {
         let affinity = if mount.kind == MountKind::Volume {
             Some(VolumeAffinity::of(mount, &self.labels))
@@ -212,7 +205,6 @@ impl ServiceSpec {
     }
 
     /// Returns the files that this spec has at a path and the `next` one does not, each with this spec's mount of them.
-    #[must_use]
     pub fn unmounted_by(&self, next: &Self) -> Vec<(&Mount, UnmountedData)> {
         let mut found: Vec<(&Mount, UnmountedData)> = Vec::new();
         for (name, before) in named_containers(self) {
@@ -230,7 +222,6 @@ impl ServiceSpec {
     }
 
     /// Whether a `VOLUME` of an image hides the files at a path, so that this spec's containers never see them.
-    #[must_use]
     pub fn hides_behind_image_volume(&self, data: &UnmountedData, known: &ImageVolumes) -> bool {
         container(self, &data.container).is_some_and(|it| {
             let mut volumes = known.get(&it.image).into_iter().flatten();

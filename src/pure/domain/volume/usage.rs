@@ -22,7 +22,6 @@ pub struct VolumeUsage {
 
 impl VolumeUsage {
     /// Returns how a spec uses the volume with this name or template; `None` if it does not mount it.
-    #[must_use]
     pub fn of(spec: &ServiceSpec, source: &str) -> Option<Self> {
         let mounts = || {
             let all = spec.task_template.containers().flat_map(|it| &it.mounts);

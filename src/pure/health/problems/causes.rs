@@ -55,7 +55,6 @@ pub enum NodeFault {
 
 impl Cause {
     /// Returns the kind of cause as it appears in the API.
-    #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::NoLeader => "no-quorum",
@@ -72,7 +71,6 @@ impl Cause {
     }
 
     /// Returns the name of the node, service or other object; empty if the cause concerns the whole cluster.
-    #[must_use]
     pub fn subject(&self) -> &str {
         match self {
             Self::NoLeader => "",

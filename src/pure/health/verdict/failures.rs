@@ -168,7 +168,6 @@ pub(super) fn without_progress(rollout: &Rollout<'_>) -> Option<Verdict> {
         .then(|| of_task(rollout, VerdictCause::NoProgress, last, consequence()))
 }
 
-/// Returns the failure that a task has caused.
 pub(super) fn of_task(
     rollout: &Rollout<'_>,
     cause: VerdictCause,

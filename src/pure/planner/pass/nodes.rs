@@ -107,12 +107,10 @@ impl<'a> PlannerNodeTable<'a> {
         self.rows.len()
     }
 
-    /// Returns the node at an index of the planner's node table.
     pub(crate) fn at(&self, index: usize) -> &Arc<Node> {
         &self.rows[index]
     }
 
-    /// Returns the ID of the node at an index of the planner's node table.
     pub(crate) fn id(&self, index: usize) -> NodeId {
         self.ids[index]
     }
@@ -129,7 +127,6 @@ impl<'a> PlannerNodeTable<'a> {
         self.rows.iter().map(|row| &**row)
     }
 
-    /// The ids of all nodes.
     pub(crate) fn ids(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.ids.iter().copied()
     }

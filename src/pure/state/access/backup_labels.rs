@@ -14,7 +14,6 @@ use crate::State;
 
 impl State {
     /// Returns the limits of a stack, which are empty if no admin has set any.
-    #[must_use]
     pub fn stack_limits(&self, stack: &str) -> StackLimits {
         self.cluster.as_ref().map(|it| it.spec.limits_or_default(stack)).unwrap_or_default()
     }

@@ -11,9 +11,6 @@ use crate::State;
 impl State {
     /// Checks that an account may run commands in the containers of a task. It needs a grant with the exec option for
     /// the task's service, and the task must have no access to its host or to the cluster's own secrets.
-    ///
-    /// # Errors
-    /// Returns the missing grant, or the setting that makes the task admin-only.
     pub fn authorize_exec(&self, account: &Account, task: &Task) -> AuthorizationResult {
         if account.is_admin() {
             return Ok(());
@@ -28,9 +25,6 @@ impl State {
 
     /// Checks that an account may run a one-off task, which is a temporary copy of a service's replica. The account needs
     /// the same permissions as for `exec` in that replica's containers.
-    ///
-    /// # Errors
-    /// Returns the missing grant, or the setting that makes the service admin-only.
     pub fn authorize_one_off(
         &self,
         account: &Account,

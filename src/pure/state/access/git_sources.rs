@@ -15,16 +15,12 @@ use crate::State;
 
 impl State {
     /// Returns the git source of a stack, if the stack follows a repository.
-    #[must_use]
     pub fn git_source(&self, stack: &str) -> Option<&Arc<GitSource>> {
         self.git_sources.values().find(|it| it.stack == stack)
     }
 
     /// Checks that the owner of a git source could still create it. Otherwise its repository is neither polled nor
     /// deployed.
-    ///
-    /// # Errors
-    /// Says which right the owner has lost.
     pub fn authorize_git_source_owner(&self, source: &GitSource) -> AuthorizationResult {
         let Some(name) = &source.owner else { return Ok(()) };
         let access = self.cluster.as_ref().and_then(|it| it.spec.access.as_ref());

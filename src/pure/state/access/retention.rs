@@ -74,9 +74,6 @@ fn may_be_same_volume(one: &str, other: &str) -> bool {
 
 impl State {
     /// Checks that a retention for a volume's backups keeps what an admin keeps.
-    ///
-    /// # Errors
-    /// Names the admin's retention.
     pub fn authorize_retention(
         &self,
         volume: &str,
@@ -129,7 +126,6 @@ impl State {
     }
 
     /// Returns a warning for each retention of a spec that does not apply, because an admin has set a longer one.
-    #[must_use]
     pub fn retention_warnings(&self, spec: &ServiceSpec) -> Vec<String> {
         let warnings = retentions_of(spec).filter_map(|it| {
             let reason = self.check_recorded_retention(&it).err()?;

@@ -7,7 +7,6 @@ use crate::{Change, Object, State};
 
 impl State {
     /// Whether these changes only take access away from accounts or identity providers, and record that in the audit log.
-    #[must_use]
     pub fn only_revokes_access(&self, changes: &[Change]) -> bool {
         let mut writes = changes.iter().filter(|change| !matches!(change, Change::Note { .. }));
         let (Some(Change::Put { object: Object::Cluster(new), .. }), None, Some(old)) =

@@ -15,9 +15,6 @@ use crate::{Change, Object, SecretOrConfig, SecretOrConfigConsumer, State};
 
 impl State {
     /// Checks that some changes give no deployer's value to a service that needs an admin, or to backups as their credentials.
-    ///
-    /// # Errors
-    /// Says how an admin confirms the value.
     pub fn check_unconfirmed_values(&self, changes: &[Change]) -> AuthorizationResult {
         for change in changes {
             let Change::Put { object: Object::SpecVersion(new), .. } = change else { continue };

@@ -37,21 +37,16 @@ struct ServiceMountingVolume<'a> {
 
 impl State {
     /// Whether an account may see a volume in lists.
-    #[must_use]
     pub fn is_volume_visible(&self, account: &Account, volume: &str) -> bool {
         self.check_volume_owner(account, Permission::Read, volume).is_ok()
     }
 
     /// Returns the services that mount a volume, each with whether it may write to the volume.
-    #[must_use]
     pub fn services_mounting(&self, volume: &str) -> Vec<(ServiceId, bool)> {
         self.mounting_services(volume).iter().map(|it| (it.id, it.is_writer)).collect()
     }
 
     /// Checks that an account may perform an operation on a volume. The location of a backup is checked separately.
-    ///
-    /// # Errors
-    /// Returns the missing grant, or the reason why only an admin may perform the operation.
     pub fn authorize_volume_operation(
         &self,
         account: &Account,
@@ -93,9 +88,6 @@ impl State {
     }
 
     /// Checks that an account may run a dump, a hook or a restore command in the containers that mount a volume.
-    ///
-    /// # Errors
-    /// Returns the missing grant, or the reason why only an admin may run the command.
     pub fn authorize_volume_commands(
         &self,
         account: &Account,
@@ -122,7 +114,6 @@ impl State {
     }
 
     /// Returns the backup locations that an admin has set for the stack of a volume.
-    #[must_use]
     pub fn backup_locations(&self, volume: &str) -> &[String] {
         let services = self.mounting_services(volume);
         let of_writer = || services.iter().find(|it| it.is_writer).map(|it| &it.spec.labels);

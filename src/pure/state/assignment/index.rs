@@ -43,7 +43,6 @@ pub(super) struct NetworkMembership {
 
 impl AssignmentIndex {
     /// Builds the index of a state snapshot.
-    #[must_use]
     pub fn new(view: &View) -> Self {
         let mut index = Self::default();
         index.update_tasks(view);
@@ -52,13 +51,11 @@ impl AssignmentIndex {
     }
 
     /// The state snapshot from which the nodes' own tasks, secrets and configs are derived.
-    #[must_use]
     pub const fn view(&self) -> &View {
         &self.view
     }
 
     /// The items that nodes share. They may be from an older snapshot than [`Self::view`].
-    #[must_use]
     pub const fn shared(&self) -> &Arc<SharedItems> {
         &self.shared
     }

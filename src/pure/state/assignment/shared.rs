@@ -109,7 +109,6 @@ impl PartialEq for NetworkWideAssignments {
 
 impl NetworkWideAssignments {
     /// Returns the changes since an earlier state in one diff, without a cache; all items if there is no earlier state.
-    #[must_use]
     pub fn since(&self, earlier: Option<&Self>) -> NetworkWideAssignmentDiff {
         let mut all = NetworkWideAssignmentDiff::default();
         for diff in SectionDiffCache::default().diffs(self, earlier, |diff| diff) {
@@ -125,7 +124,6 @@ impl NetworkWideAssignments {
     }
 
     /// The number of networks that the node is in.
-    #[must_use]
     pub fn network_count(&self) -> usize {
         self.membership.networks.len()
     }

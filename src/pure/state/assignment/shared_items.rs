@@ -21,7 +21,6 @@ use crate::network::endpoints::EndpointIndex;
 pub struct SharedItems {
     /// The position of the state snapshot from which the items were derived.
     pub position: Position,
-    /// The gateway of each node in each of its networks.
     pub gateways: Table<(NetworkId, NodeId), NetworkNode>,
     pub(crate) sets: Table<(NetworkId, ServiceId), EndpointSet>,
     pub(crate) networks: Table<NetworkId, Network>,
@@ -60,7 +59,6 @@ impl SharedItems {
     }
 
     /// Whether no item has changed since an earlier version.
-    #[must_use]
     pub fn is_unchanged_since(&self, earlier: &Self) -> bool {
         self.versions == earlier.versions
     }
@@ -110,7 +108,6 @@ impl SharedItems {
         self.sets.range(first..=last).map(|(_, set)| set)
     }
 
-    /// The gateways of all nodes in a network.
     pub(super) fn gateways_in(
         &self,
         network: NetworkId,
@@ -125,7 +122,6 @@ impl SharedItems {
     }
 
     /// Returns the keys of the items that may differ between two versions.
-    #[must_use]
     pub fn differences(&self, other: &Self) -> BTreeSet<AssignmentItemKey> {
         use AssignmentItemKey as Key;
         let mut keys = BTreeSet::new();

@@ -38,7 +38,6 @@ pub(super) fn json(value: &impl Serialize) -> Value {
 }
 
 /// Returns the names of the fields that differ between two service specs, as audit events show them.
-#[must_use]
 pub fn changed_spec_fields(before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
     differences(&json(before), &json(after))
 }

@@ -8,7 +8,6 @@ use crate::View;
 
 impl View {
     /// The `who` and the `from` of a container's audit events.
-    #[must_use]
     pub fn audit_names(&self, container: &CallingContainer) -> (String, String) {
         let named = |name: &str| format!("container {name}").trim_end().to_owned();
         let by_id = named(container.short_id());

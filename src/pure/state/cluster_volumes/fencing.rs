@@ -15,7 +15,6 @@ use crate::{Change, State};
 
 impl State {
     /// Whether a plugin is known to have no call that detaches a volume. A declaration that it fences is then void.
-    #[must_use]
     pub fn csi_plugin_cannot_detach(&self, name: &str) -> bool {
         self.nodes.values().filter_map(|it| it.csi_controller(name)).any(|it| it.cannot_detach)
     }
@@ -26,14 +25,12 @@ impl State {
     }
 
     /// Whether an attachment may end without its node's confirmation, once the node has had the time to stop its tasks.
-    #[must_use]
     pub fn can_fence(&self, volume: &ClusterVolume, attachment: &VolumeAttachment) -> bool {
         self.csi_plugin_fences(&volume.spec.driver)
             && attachment.users.values().all(|it| it.is_self_fencing)
     }
 
     /// If a volume stays on a node that is down until a person acts, returns why, and what to do.
-    #[must_use]
     pub fn wait_for_lost_node(&self, volume: &ClusterVolume, node: &Node) -> Option<String> {
         let attachment = volume.status.attachments.get(&node.id)?;
         let is_in_use = !attachment.users.is_empty();
@@ -66,7 +63,6 @@ impl State {
 
     /// Returns the changes that pause the volumes to which nodes that a recovery removes may still write. A recovery stops
     /// no containers, and the planner takes a removed node to be off.
-    #[must_use]
     pub fn pause_cluster_volumes_of(&self, is_removed: impl Fn(&Node) -> bool) -> Vec<Change> {
         let paused = |volume: &ClusterVolume| {
             let options = &volume.spec.options;
@@ -89,7 +85,6 @@ impl State {
 }
 
 /// If a recovery has paused a volume, returns for which node, and what to do.
-#[must_use]
 pub fn wait_for_removed_node(volume: &ClusterVolume) -> Option<String> {
     let host = volume.status.paused_for_host.as_ref()?;
     let name = &volume.spec.name;

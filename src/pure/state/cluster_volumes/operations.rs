@@ -18,7 +18,6 @@ use crate::{Change, ObjectKey, Precondition, State};
 
 impl State {
     /// Returns the operations that a volume is waiting for. They do not depend on each other.
-    #[must_use]
     pub fn due_operations(&self, volume: &ClusterVolume) -> Vec<Operation> {
         let ClusterVolumeStatus { provisioned, attachments, snapshots, removing, .. } =
             &volume.status;
@@ -62,9 +61,6 @@ impl State {
     }
 
     /// Returns the request that carries out a due operation, and the node whose plugin gets it.
-    ///
-    /// # Errors
-    /// Fails if no node can serve the request now, or a secret or snapshot is missing.
     pub fn csi_request(
         &self,
         volume: &ClusterVolume,
@@ -81,9 +77,6 @@ impl State {
     }
 
     /// Returns the request that validates a volume before it is adopted, and the node whose plugin gets it.
-    ///
-    /// # Errors
-    /// Fails if no node can serve the request now, or a secret is missing.
     pub fn csi_validation_request(
         &self,
         volume: &ClusterVolume,
@@ -176,7 +169,6 @@ impl State {
     }
 
     /// Returns the change that records the result of an operation; `None` if the record is up to date.
-    #[must_use]
     pub fn record_csi_result(
         &self,
         volume: &ClusterVolume,

@@ -42,7 +42,6 @@ enum Cause {
 
 impl ClusterVolumeObstacle {
     /// Whether the obstacle stays until a volume, a plugin or the service is changed.
-    #[must_use]
     pub const fn is_permanent(&self) -> bool {
         !matches!(
             self.cause,
@@ -100,7 +99,6 @@ pub struct ClusterVolumeCandidates<'a> {
 impl<'a> ClusterVolumeCandidates<'a> {
     /// Collects the volumes that match a task's requests. `volumes` and `node` include the changes of the planning pass.
     /// Within a group, the task prefers the volumes that its slot has had (`previous`).
-    #[must_use]
     pub fn new(
         state: &'a State,
         volumes: &'a Table<ClusterVolumeId, ClusterVolume>,
@@ -121,9 +119,6 @@ impl<'a> ClusterVolumeCandidates<'a> {
     }
 
     /// Chooses a volume for each request, in order, for a task on this node.
-    ///
-    /// # Errors
-    /// Returns why a request cannot be satisfied there.
     pub fn choose(&self, node: &Node) -> Result<Vec<&'a ClusterVolume>, ClusterVolumeObstacle> {
         let mut chosen: Vec<&ClusterVolume> = Vec::new();
         for (request, volumes) in &self.matches {

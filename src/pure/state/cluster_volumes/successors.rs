@@ -18,7 +18,6 @@ pub struct SuccessorVolumes<'a> {
 }
 
 impl<'a> SuccessorVolumes<'a> {
-    #[must_use]
     pub const fn new(state: &'a State) -> Self {
         Self { state, fences: BTreeMap::new(), by_name: BTreeMap::new() }
     }

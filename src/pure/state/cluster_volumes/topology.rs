@@ -18,7 +18,6 @@ impl State {
     ///
     /// A volume is created before its tasks are known. It goes where the volumes are that the same task may mount, which
     /// are those of the same stack and replica, and otherwise where the fewest volumes are.
-    #[must_use]
     pub fn default_topology(&self, spec: &ClusterVolumeSpec) -> Option<TopologyRequirement> {
         if spec.options.accessibility_requirements != TopologyRequirement::default() {
             return None;

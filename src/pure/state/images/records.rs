@@ -16,7 +16,6 @@ pub struct ClusterImagePlatforms(Vec<Vec<ImagePlatform>>);
 
 impl ClusterImagePlatforms {
     /// Whether every image has a platform that the node can run.
-    #[must_use]
     pub fn run_on(&self, node: &Node) -> bool {
         self.0.iter().all(|image| image.iter().any(|platform| platform.runs_on(node)))
     }
@@ -24,7 +23,6 @@ impl ClusterImagePlatforms {
 
 impl State {
     /// Looks up a cluster image by its repository and digest.
-    #[must_use]
     pub fn cluster_image(
         &self,
         repository: &ImageRepository,
@@ -34,7 +32,6 @@ impl State {
     }
 
     /// Looks up the cluster image that a reference names: by its digest if it has one, and otherwise by its tag.
-    #[must_use]
     pub fn resolve_cluster_image(
         &self,
         reference: &ClusterImageReference,
@@ -58,7 +55,6 @@ impl State {
     }
 
     /// Returns the platforms of each cluster image from which a task's containers are created.
-    #[must_use]
     pub fn cluster_image_platforms(&self, template: &TaskTemplate) -> ClusterImagePlatforms {
         let images = template.containers().filter_map(|container| {
             self.resolve_cluster_image(&ClusterImageReference::parse(&container.image).ok()??)
@@ -70,9 +66,6 @@ impl State {
     }
 
     /// Adds the current digest to each image that a task runs or mounts and that names a cluster image by its tag only.
-    ///
-    /// # Errors
-    /// Fails if the name of a cluster image is malformed, the cluster has no image with the tag, or nodes cannot mount it.
     pub fn pin_cluster_images(&self, template: &mut TaskTemplate) -> Result<(), String> {
         for container in template.containers_mut() {
             self.pin_cluster_image(&mut container.image)?;

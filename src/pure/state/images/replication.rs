@@ -64,7 +64,6 @@ pub struct ImageHolderPolicy<'a> {
 
 impl<'a> ImageHolderPolicy<'a> {
     /// Ranks the nodes of a cluster.
-    #[must_use]
     pub fn new(state: &'a State) -> Self {
         let nodes = state.nodes.values().map(Arc::as_ref);
         Self {
@@ -81,7 +80,6 @@ impl<'a> ImageHolderPolicy<'a> {
     }
 
     /// Returns the number of holders that each image should have.
-    #[must_use]
     pub fn wanted_copies(&self) -> usize {
         self.eligible.len().clamp(1, IMAGE_COPIES)
     }
@@ -100,14 +98,12 @@ impl<'a> ImageHolderPolicy<'a> {
 
     /// Returns the reachable nodes on which a push may be stored, best first. Among nodes of one rank, those that have
     /// the blobs come first.
-    #[must_use]
     pub fn push_targets(&self, have_blobs: &BTreeSet<NodeId>) -> Vec<NodeId> {
         self.ranked(have_blobs, is_reachable)
     }
 
     /// Returns the nodes that should hold an image. A holder that is down keeps its place for the grace period. `failed`
     /// has the nodes to which a copy has just failed.
-    #[must_use]
     pub fn intended_holders(
         &self,
         image: &ClusterImage,
@@ -139,7 +135,6 @@ impl<'a> ImageHolderPolicy<'a> {
 
     /// Returns the nodes whose inventories are needed to decide about an image. If no holder is reachable, any node may
     /// still have its blobs, for example after a restore.
-    #[must_use]
     pub fn nodes_to_inspect(
         &self,
         image: &'a ClusterImage,
@@ -153,7 +148,6 @@ impl<'a> ImageHolderPolicy<'a> {
 
     /// Returns the next step for an image; `None` if there is nothing to do, or nothing can be done now. The inventories
     /// must be newer than the image's record.
-    #[must_use]
     pub fn next_step(
         &self,
         image: &ClusterImage,

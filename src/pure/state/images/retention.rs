@@ -51,7 +51,6 @@ pub type ClusterImageUsers = BTreeMap<ClusterImageId, BTreeSet<ClusterImageUser>
 
 impl State {
     /// Returns what needs each cluster image.
-    #[must_use]
     pub fn cluster_image_users(&self) -> ClusterImageUsers {
         let mut users = ClusterImageUsers::new();
         if self.cluster_images.is_empty() {
@@ -86,7 +85,6 @@ fn is_unused(image: &ClusterImage, users: &ClusterImageUsers) -> bool {
 }
 
 /// Whether an image may be removed within half an hour, so that a push that begins now must not rely on its layers.
-#[must_use]
 pub fn is_expiring(image: &ClusterImage, users: &ClusterImageUsers, now: Timestamp) -> bool {
     is_unused(image, users) && now.since(image.pushed_at) > UNUSED_IMAGE_LIFETIME / 2
 }
@@ -190,7 +188,6 @@ impl BlobSweepSchedule {
     }
 
     /// Whether a node's inventory must be recorded before the node can be swept.
-    #[must_use]
     pub fn needs_inventory(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|it| it.unknown_blobs.is_none())
     }

@@ -20,13 +20,11 @@ pub enum IpAddressOwner {
 
 impl State {
     /// The owner of an address; `None` if the address is free.
-    #[must_use]
     pub fn address_owner(&self, network: NetworkId, addr: IpAddr) -> Option<IpAddressOwner> {
         self.addresses.get(&(network, addr)).map(|owner| **owner)
     }
 
     /// The range of free addresses that starts at `first`; empty if `first` is in use.
-    #[must_use]
     pub fn free_range_from(&self, network: NetworkId, first: Ipv4Addr) -> Range<u32> {
         let all = (network, IpAddr::V4(first))..=(network, IpAddr::V4(Ipv4Addr::BROADCAST));
         let end = self.addresses.range(all).next().map_or(u32::MAX, |((_, addr), _)| match addr {

@@ -15,7 +15,6 @@ const CHALLENGE_PORT: u16 = 80;
 
 impl State {
     /// The route table that the reverse proxies serve.
-    #[must_use]
     pub fn routes(&self) -> RouteTable {
         let traefik = self.traefik_labels();
         let routed = self.services_with(SpecFeature::Routes);
@@ -39,7 +38,6 @@ impl State {
     }
 
     /// The host name at which the dashboard is published; `None` if it is not.
-    #[must_use]
     pub fn dashboard_host(&self) -> Option<&str> {
         self.cluster.as_ref()?.spec.dashboard_host.as_deref()
     }
@@ -50,7 +48,6 @@ impl State {
     }
 
     /// The reverse proxy's certificates and their ACME orders.
-    #[must_use]
     pub fn certificates(&self) -> CertificateInventory {
         let acme = self.cluster.as_ref().and_then(|cluster| cluster.spec.acme.clone());
         let port = PortConfig { published_port: CHALLENGE_PORT, ..PortConfig::default() };

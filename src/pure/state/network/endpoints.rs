@@ -37,7 +37,6 @@ const MAX_HOSTNAME_BYTES: usize = 64;
 pub struct EndpointIndex {
     /// The cluster state snapshot from which the endpoint index was computed.
     pub view: View,
-    /// The endpoint set of each service on each network.
     pub sets: Table<(NetworkId, ServiceId), EndpointSet>,
     /// The networks as they are sent to agents, without the fields that change with every IP address allocation.
     pub networks: Table<NetworkId, Network>,
@@ -62,7 +61,6 @@ pub struct EndpointIndex {
 
 impl EndpointIndex {
     /// Whether Traefik labels are served by the built-in reverse proxy or by a Traefik service.
-    #[must_use]
     pub fn traefik(&self) -> TraefikLabelOwner {
         if self.traefiks.is_empty() {
             TraefikLabelOwner::BuiltInProxy
@@ -76,7 +74,6 @@ impl EndpointIndex {
 ///
 /// Every service has a set on each network that it joins, even without tasks, so that its name
 /// exists.
-#[must_use]
 pub fn all(view: &View, previous: Option<&EndpointIndex>) -> EndpointIndex {
     let mut index = previous.cloned().unwrap_or_default();
     let before = std::mem::replace(&mut index.view, view.clone());
@@ -338,7 +335,6 @@ fn is_started(task: &Task) -> bool {
 }
 
 /// Whether a task that served in an earlier state must get no more traffic.
-#[must_use]
 pub fn has_withdrawn_task(view: &View, before: &View) -> bool {
     let serves = |task: Option<&Arc<Task>>| task.is_some_and(|it| is_eligible_for_traffic(it));
     view.tasks_by_service

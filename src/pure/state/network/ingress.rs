@@ -9,13 +9,11 @@ use crate::{Event, EventKind, Object, State};
 
 impl State {
     /// The nodes that serve published ports and routes.
-    #[must_use]
     pub fn ingress_nodes(&self) -> IngressNodes {
         self.cluster.as_ref().map(|it| it.spec.ingress_nodes()).unwrap_or_default()
     }
 
     /// Whether some event may change which nodes join the ingress networks, although their tasks stay as they are.
-    #[must_use]
     pub fn changes_ingress_members(&self, events: &[Event]) -> bool {
         let nodes = self.ingress_nodes();
         // A version that is gone may have had protected ports.
@@ -42,7 +40,6 @@ impl State {
 
 /// Whether network policy may close a published port of a service to some tasks. All nodes must then join its ingress network,
 /// because policy is enforced on the caller's node: an ingress node sees only the address of the caller's host.
-#[must_use]
 pub fn has_protected_ports(service: &Service, spec: &ServiceSpec) -> bool {
     if service.removing || spec.ingress_ports().next().is_none() {
         return false;

@@ -28,19 +28,16 @@ pub struct NetworkPolicyCheckResult {
 impl State {
     /// Whether the network policy requires an explicit allow rule before tasks can reach cloud metadata services and the
     /// hosts' administration ports.
-    #[must_use]
     pub fn guards_hosts(&self) -> bool {
         self.cluster.as_ref().is_some_and(|it| it.spec.guard_hosts == Some(true))
     }
 
     /// Whether tasks need an allow rule to reach the programs of their own host.
-    #[must_use]
     pub fn guards_own_host(&self) -> bool {
         self.cluster.as_ref().is_none_or(|it| it.spec.guard_own_host != Some(false))
     }
 
     /// A service's network policy rules, from its labels and from the API.
-    #[must_use]
     pub fn rules_of(&self, service: &Service) -> Vec<NetworkRule> {
         // Specs with invalid rules are never accepted.
         let spec = self.current_spec(service);
@@ -52,9 +49,6 @@ impl State {
     }
 
     /// Finds the service that a rule names.
-    ///
-    /// # Errors
-    /// Fails if there is no such service, suggesting a similar name.
     pub fn rule_service(&self, name: &str) -> Result<&Service, String> {
         if let Some(service) = self.service_named(name).filter(|it| !it.removing) {
             return Ok(service);
@@ -66,9 +60,6 @@ impl State {
 
     /// Checks whether a service or an external client may connect to a service, a host or an external address. Without a
     /// port, the result applies to all ports that no rule names.
-    ///
-    /// # Errors
-    /// Fails if either end is unknown, or if neither is a service.
     pub fn check_connection(
         &self,
         from: &RulePeer,

@@ -73,9 +73,6 @@ fn conflicts(one: &PortConfig, other: &PortConfig) -> bool {
 
 impl State {
     /// Checks that no other service, except those being removed, holds one of these ports.
-    ///
-    /// # Errors
-    /// Docker's message, with the port and the service that holds it.
     pub fn ports_are_free<'a>(
         &self,
         service: ServiceId,
@@ -90,7 +87,6 @@ impl State {
     }
 
     /// Returns a service that publishes this TCP port on the nodes.
-    #[must_use]
     pub fn service_at_port(&self, number: u16) -> Option<&Service> {
         let port = PortConfig { published_port: number, ..PortConfig::default() };
         self.conflicts_with(&port).map(|(service, _)| service).next()
@@ -112,9 +108,6 @@ impl State {
     }
 
     /// Checks that no other service holds any of the ports that this service would hold with the given spec.
-    ///
-    /// # Errors
-    /// As [`Self::ports_are_free`].
     pub fn ports_of_are_free(&self, service: &Service, spec: &ServiceSpec) -> Result<(), String> {
         self.ports_are_free(service.id, held(service, spec))
     }

@@ -14,7 +14,6 @@ const TRAEFIK_NETWORK_LABELS: [&str; 2] = ["traefik.swarm.network", "traefik.doc
 
 impl State {
     /// The primary network of new tasks with this spec; `None` if all its networks are internal.
-    #[must_use]
     pub fn primary_network(&self, spec: &ServiceSpec) -> Option<NetworkId> {
         let joined = self.networks_of(spec);
         let networks =

@@ -17,7 +17,6 @@ use crate::{Change, Object, State};
 
 impl State {
     /// The labels from which the routes of a spec version are computed; empty if it has no routes.
-    #[must_use]
     pub fn route_table_labels(&self, version: &SpecVersion, traefik: TraefikLabelOwner) -> Labels {
         let spec = &version.spec;
         let mut labels = traefik.routing_labels(&spec.labels);
@@ -62,7 +61,6 @@ impl State {
     ///
     /// A rollback passes the claims of the restored version in `next`. Their author still limits the trust in the labels,
     /// but their ranks are not restored, because another stack may have been given a host name since.
-    #[must_use]
     pub fn route_claims(
         &self,
         next: &SpecVersion,
@@ -110,7 +108,6 @@ impl State {
         versions.map(|it| (it.spec.name.clone(), labels(it))).chain(dashboard).collect()
     }
 
-    /// The current spec version of a service.
     pub(crate) fn current_version(&self, service: ServiceId) -> Option<&SpecVersion> {
         self.spec(service, self.service(service)?.current).map(Arc::as_ref)
     }

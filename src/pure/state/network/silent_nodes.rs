@@ -113,13 +113,10 @@ impl ReachedSilentNodes {
         }
     }
 
-    #[must_use]
     pub fn contains(&self, node: NodeId) -> bool {
         self.nodes.contains(&node)
     }
 
-    /// Whether a task is on one of these nodes.
-    #[must_use]
     pub fn runs(&self, task: &Task) -> bool {
         task.node.is_some_and(|node| self.contains(node))
     }
@@ -133,7 +130,6 @@ impl ReachedSilentNodes {
     }
 
     /// Whether a task does not reach a silent host on which it may depend.
-    #[must_use]
     pub fn is_cut_off(&self, state: &State, task: &Task) -> bool {
         self.related_hosts(task).any(|host| !host.is_reached_by(state, task)) && !self.runs(task)
     }
@@ -144,7 +140,6 @@ impl ReachedSilentNodes {
     }
 
     /// The nodes that do not reach a silent host on which a task may depend.
-    #[must_use]
     pub fn nodes_cut_off_for(&self, state: &State, task: &Task) -> BTreeSet<NodeId> {
         let cut_off = self.related_hosts(task).flat_map(|host| {
             self.heard.iter().copied().filter(move |id| !host.is_reached_from(state, *id))
@@ -154,7 +149,6 @@ impl ReachedSilentNodes {
 
     /// The silent node for which an update or a drain must wait before it stops a task that works. Either the task runs there,
     /// or that host would go on calling its address, or no node that is left for its successor reaches that host.
-    #[must_use]
     pub fn awaited_by(&self, state: &State, task: &Task) -> Option<NodeId> {
         if self.nodes.is_empty() || !task.status.serves() || self.is_cut_off(state, task) {
             return None;
@@ -186,7 +180,6 @@ impl ReachedSilentNodes {
 
 impl State {
     /// Says why an update or a drain waits for a silent node, as the rest of a sentence about it.
-    #[must_use]
     pub fn silent_node_wait_message(&self, node: NodeId) -> String {
         let name = self.node(node).map_or_else(|| node.to_string(), |it| self.node_reference(it));
         format!(
@@ -196,7 +189,6 @@ impl State {
     }
 
     /// This reads all nodes. The planner asks its pass instead, which caches the result and includes its own changes.
-    #[must_use]
     pub fn reached_silent_nodes(&self) -> ReachedSilentNodes {
         ReachedSilentNodes::new(self, self.nodes.values(), |id| self.nodes.get(&id))
     }

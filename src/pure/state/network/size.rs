@@ -14,9 +14,6 @@ const MAX_TASKS_PER_NETWORK: u64 = 20_000;
 impl State {
     /// Checks that the changes keep every network within its limit. Services count with the most tasks that
     /// their settings permit. A network that is larger already may be changed in ways that add no tasks.
-    ///
-    /// # Errors
-    /// Names the network and the remedies.
     pub fn check_network_sizes(&self, changes: &[Change]) -> Result<(), String> {
         let changed: Vec<_> = self.changed_services(changes).collect();
         let ids: BTreeSet<_> = changed.iter().map(|(service, _)| service.id).collect();

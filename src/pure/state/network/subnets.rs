@@ -17,7 +17,6 @@ pub const VNIS: std::ops::Range<u32> = 4097..1 << 24;
 impl State {
     /// A subnet of the cluster's pools that overlaps no network and no node's address; `None` if
     /// none is left.
-    #[must_use]
     pub fn free_subnet(&self) -> Option<Subnet> {
         let cluster = self.cluster.as_ref()?;
         let pools: Vec<_> = cluster.pools().collect();
@@ -42,7 +41,6 @@ impl State {
     }
 
     /// A VXLAN identifier that no network has, from that of the default network on.
-    #[must_use]
     pub fn free_vni(&self) -> u32 {
         let default = self.cluster.as_ref().and_then(|it| self.networks.get(&it.default_network));
         let first = default.map(|it| it.vni).filter(|it| VNIS.contains(it)).unwrap_or(VNIS.start);
@@ -56,8 +54,6 @@ impl State {
     }
 }
 
-/// The address of a host as a subnet of one address.
-#[must_use]
 pub fn host(addr: IpAddr) -> Option<Subnet> {
     match addr {
         IpAddr::V4(base) => Some(Subnet { base, prefix: 32 }),
@@ -67,7 +63,6 @@ pub fn host(addr: IpAddr) -> Option<Subnet> {
 
 /// The first subnet, counted from `start` through all pools in turn, that overlaps none of `taken`.
 /// The search wraps around at the end of the last pool.
-#[must_use]
 pub fn free_subnet(pools: &[AddressPool], start: u64, taken: &[Subnet]) -> Option<Subnet> {
     let counts = pools.iter().map(|pool| 1u64 << pool.subnet_size.saturating_sub(pool.prefix));
     let total: u64 = counts.clone().sum();

@@ -9,13 +9,11 @@ use crate::State;
 
 impl State {
     /// Whether the cluster encrypts all its networks.
-    #[must_use]
     pub fn encrypts_all(&self) -> bool {
         self.cluster.as_ref().is_some_and(|it| it.spec.encrypt_networks == Some(true))
     }
 
     /// The network as nodes create it: encrypted if the cluster encrypts all networks.
-    #[must_use]
     pub fn effective_network(&self, network: &Arc<Network>) -> Arc<Network> {
         if network.is_encrypted() || !self.encrypts_all() {
             return Arc::clone(network);

@@ -30,7 +30,6 @@ impl ServiceAffinity {
     }
 
     /// Builds the index for all services.
-    #[must_use]
     pub fn of(state: &State) -> Self {
         let mut affinity = Self::default();
         for version in state.versions_with(SpecFeature::Affinity) {
@@ -69,13 +68,11 @@ impl ServiceAffinity {
     }
 
     /// Whether a service's placement affects another service.
-    #[must_use]
     pub fn is_referenced(&self, service: ServiceId) -> bool {
         self.named.contains(&service)
     }
 
     /// The services that have a required anti-affinity to a service.
-    #[must_use]
     pub fn anti_affine_to(&self, service: ServiceId) -> &[ServiceId] {
         self.anti_affinity.get(&service).map_or(&[], Vec::as_slice)
     }
@@ -91,7 +88,6 @@ fn may_have_service_constraints(spec: &ServiceSpec) -> bool {
 
 impl State {
     /// Resolves a service name in a spec's constraints, preferring a service of the spec's own stack.
-    #[must_use]
     pub fn affinity_target(&self, spec: &ServiceSpec, name: &str) -> Option<&Arc<Service>> {
         let stack = stack_of(&spec.labels);
         let of_stack = || self.service_named(&format!("{stack}_{name}"));

@@ -27,9 +27,6 @@ pub struct BuilderNode {
 impl State {
     /// Returns the node that builds images for a processor architecture, such as `amd64`. The nodes in `failed` are left
     /// out, and a node whose engine is known not to work comes last.
-    ///
-    /// # Errors
-    /// Says why no node can build, and what to do.
     pub fn builder_node(
         &self,
         architecture: &str,

@@ -54,7 +54,6 @@ pub struct DeviceShortage<'a> {
 
 impl DeviceNeeds {
     /// Collects the requests of all containers of a task.
-    #[must_use]
     pub fn of(template: &TaskTemplate) -> Self {
         let mut needs = Vec::new();
         let mut add = |container: &str, role, resources: Option<&ResourceRequirements>| {
@@ -79,15 +78,11 @@ impl DeviceNeeds {
     }
 
     /// Whether a task needs no devices.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Chooses the devices for one task on a node where other tasks hold the devices `held`.
-    ///
-    /// # Errors
-    /// Returns the first request that the node cannot satisfy.
     pub fn choose(
         &self,
         node: &Node,
@@ -107,7 +102,6 @@ impl DeviceNeeds {
     }
 
     /// Returns the number of additional tasks for which a node has free devices.
-    #[must_use]
     pub fn capacity(&self, node: &Node, held: &[Device]) -> u64 {
         if self.is_empty() {
             return u64::MAX;
@@ -228,13 +222,11 @@ fn physical_devices<'a>(of_kind: &[&'a Device]) -> Vec<&'a Device> {
 
 impl DeviceShortage<'_> {
     /// Whether the request is for a generic resource, and not for a CDI device.
-    #[must_use]
     pub const fn is_of_generic_resource(&self) -> bool {
         matches!(self.need.pool, DevicePool::GenericResource(_))
     }
 
     /// Returns the number of suitable devices that the request could have taken.
-    #[must_use]
     pub const fn available(&self) -> usize {
         self.available
     }
@@ -256,7 +248,6 @@ impl fmt::Display for DeviceShortage<'_> {
 
 impl State {
     /// Returns the devices that the unfinished tasks on a node hold.
-    #[must_use]
     pub fn held_devices(&self, node: NodeId) -> Vec<HeldDevice> {
         let mut held = Vec::new();
         for task in self.tasks_on(node).filter(|it| it.may_run()) {

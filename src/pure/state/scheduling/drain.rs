@@ -42,7 +42,6 @@ type OutcomeWithReason = (TaskRelocationOutcome, String);
 
 impl State {
     /// Returns the progress of a node's drain; `None` if the node is not drained.
-    #[must_use]
     pub fn drain_progress(&self, node: &Node) -> Option<NodeDrainProgress> {
         if node.spec.availability != Availability::Drain {
             return None;
@@ -70,7 +69,6 @@ impl State {
     }
 
     /// Counts the voters that would be left without a node; `None` if it has no vote, so that no quorum needs it.
-    #[must_use]
     pub fn managers_without(&self, node: &Node) -> Option<RemainingManagerCounts> {
         let others = self.voters().filter(|it| it.id != node.id && it.counts_for_quorum());
         node.is_voter().then(|| RemainingManagerCounts {
@@ -80,7 +78,6 @@ impl State {
     }
 
     /// Describes what becomes of a task that was evicted or is on a drained node. The task's record may be gone.
-    #[must_use]
     pub fn task_relocation(&self, task: &Arc<Task>) -> TaskRelocation {
         let replacement = self.replacement_of(task);
         let (outcome, reason) = match self.task(task.id) {

@@ -57,7 +57,6 @@ pub struct NodeAssessment {
 
 impl PlacementExplanation {
     /// Explains where tasks of a service's current spec can run.
-    #[must_use]
     pub fn of(state: &State, service: &Service) -> Self {
         let Some(mut fit) = CapacityEstimator::new(state, service) else { return Self::default() };
         let title = |slot: Slot| match slot {
@@ -160,7 +159,6 @@ fn latest_evictions(
 impl State {
     /// Describes why a task was evicted. If another service preempted the task, that service is named only if the caller
     /// may see it, which `is_visible` decides from the service's labels.
-    #[must_use]
     pub fn describe_eviction(
         &self,
         reason: EvictionReason,

@@ -294,7 +294,6 @@ fn can_encrypt(
 impl NodeRequirements {
     /// Computes the node requirements of one version of a service spec. Scheduling settings in labels are read from the
     /// service's `current` spec instead, because a change of labels replaces no task.
-    #[must_use]
     pub fn new(state: &State, spec: &Arc<ServiceSpec>, current: &ServiceSpec) -> Self {
         let placement = spec.task_template.placement.as_ref();
         let read = |text: &String| Constraint::parse(text).map_err(|_| text.clone());
@@ -329,7 +328,6 @@ impl NodeRequirements {
     }
 
     /// Whether a node meets the service's placement constraints.
-    #[must_use]
     pub fn allows(&self, node: &Node) -> bool {
         self.constraints.as_ref().is_ok_and(|all| all.iter().all(|it| it.matches(node)))
     }
@@ -340,7 +338,6 @@ impl NodeRequirements {
     }
 
     /// Whether a node can run the image.
-    #[must_use]
     pub fn runs_on(&self, node: &Node) -> bool {
         self.spec.task_template.placement.as_ref().is_none_or(|it| it.runs_on(node))
             && self.image_platforms.run_on(node)
@@ -353,7 +350,6 @@ impl NodeRequirements {
     }
 
     /// The number of soft constraints that a node does not meet.
-    #[must_use]
     pub fn unmet_preferences(&self, candidate: &CandidateNode<'_>) -> u32 {
         let holds = |it: &Constraint| match it.service_affinity() {
             Some((name, wanted)) => self.runs_service(name, candidate) == wanted,
@@ -363,7 +359,6 @@ impl NodeRequirements {
     }
 
     /// Whether placement depends on other tasks, through affinity constraints or a limit on the topology spread.
-    #[must_use]
     pub fn depends_on_other_tasks(&self) -> bool {
         !self.affinity_targets.is_empty() || self.labels.limits_spread()
     }
@@ -374,21 +369,18 @@ impl NodeRequirements {
     }
 
     /// Returns the first category of reasons why a node cannot take one more task; `None` if the node can.
-    #[must_use]
     pub fn refusal(&self, candidate: &CandidateNode<'_>) -> Option<NodeRejectionCategory> {
         self.run_filters(candidate, FilterDependencyMask(u8::MAX))
     }
 
     /// Like [`NodeRequirements::refusal`], but runs only the filters that depend on load. This is for a node that passed
     /// all filters before and has received a task since.
-    #[must_use]
     pub fn refusal_by_load(&self, candidate: &CandidateNode<'_>) -> Option<NodeRejectionCategory> {
         self.run_filters(candidate, FilterDependencyMask::LOAD)
     }
 
     /// Returns the first category of reasons why a node cannot take one more task, like [`NodeRequirements::refusal`],
     /// but skips the placement constraints, which the node is known to meet.
-    #[must_use]
     pub fn refusal_ignoring_constraints(
         &self,
         candidate: &CandidateNode<'_>,

@@ -43,7 +43,6 @@ pub struct ResourceRequests {
 
 impl ResourceRequests {
     /// The resource requests of each task of a spec.
-    #[must_use]
     pub fn of<'a>(spec: &'a ServiceSpec) -> Self {
         let template = &spec.task_template;
         let reserved = |it: &'a Option<ResourceRequirements>| it.as_ref()?.reservations.as_ref();
@@ -71,7 +70,6 @@ impl ResourceRequests {
     }
 
     /// Returns the resources of a task that has these requests and holds the given devices.
-    #[must_use]
     pub fn holding(&self, devices: &[AssignedDevice]) -> Cow<'_, Self> {
         if devices.is_empty() {
             return Cow::Borrowed(self);
@@ -154,7 +152,6 @@ pub struct NodeAllocation {
 
 impl NodeAllocation {
     /// Returns the devices that the node's tasks hold.
-    #[must_use]
     pub fn devices(&self) -> &[Device] {
         &self.devices
     }
@@ -195,7 +192,6 @@ impl NodeAllocation {
     }
 
     /// The number of additional tasks for which the node has enough CPU, memory and generic resources.
-    #[must_use]
     pub fn capacity_for(&self, node: &Node, needs: &ResourceRequests) -> u64 {
         if needs.nano_cpus == 0 && needs.memory == 0 && needs.generic.is_empty() {
             return u64::MAX;
@@ -220,7 +216,6 @@ impl NodeAllocation {
     }
 
     /// The reserved share of the given CPU or memory capacity, whichever is larger, in percent.
-    #[must_use]
     pub fn reserved_percent(&self, cpus: i64, memory: i64) -> u32 {
         let part = |taken: i64, has: i64| match taken {
             0 => 0,
@@ -266,7 +261,6 @@ impl NodeAllocation {
 
     /// Returns how many more tasks that join the given cluster networks the node can take before it reaches its task
     /// limits.
-    #[must_use]
     pub fn remaining_tasks(&self, networks: &[NetworkId]) -> u32 {
         let most = if networks.is_empty() { MAX_TASKS } else { MAX_NETWORKED_TASKS };
         most.saturating_sub(self.tasks)

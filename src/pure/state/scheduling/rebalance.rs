@@ -22,7 +22,6 @@ use crate::State;
 /// A proposed move of a task to another node, to balance the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskMove {
-    /// The service whose task is to be moved.
     pub service: ServiceId,
     /// The replica (slot) whose task is to be moved.
     pub slot: Slot,
@@ -186,7 +185,6 @@ struct RebalancePlan<'a> {
 
 impl State {
     /// The first move that would make a service's spread more even.
-    #[must_use]
     pub fn first_rebalancing_move(&self, service: &Service) -> Option<TaskMove> {
         if self.rebalance_obstacle(service).is_some() || self.has_at_most_one_task_per_node(service)
         {
@@ -207,7 +205,6 @@ impl State {
 
     /// All moves that balance the cluster: first those that even out each service's spread, then those that fill nodes
     /// with less than half the tasks of others.
-    #[must_use]
     pub fn rebalancing_moves(&self) -> Vec<TaskMove> {
         self.plan_rebalance().moves
     }

@@ -35,7 +35,6 @@ pub struct RejectedNode<'a> {
 
 impl RejectedNode<'_> {
     /// Suggests how to remove a reason.
-    #[must_use]
     pub fn remedy(&self, reason: &NodeRejectionReason<'_>) -> Option<PlacementRemedy> {
         use NodeRejectionReason as Reason;
         use PlacementRemedy::{Other, UpdateNode, UpdateService};
@@ -98,7 +97,6 @@ impl RejectedNode<'_> {
     }
 
     /// Returns a remedy as a line of its own.
-    #[must_use]
     pub fn line(&self, remedy: &PlacementRemedy) -> String {
         match remedy {
             PlacementRemedy::UpdateService(flags) => {
@@ -113,7 +111,6 @@ impl RejectedNode<'_> {
 
     /// Returns remedies as a part of a sentence. The service gets a single update, which comes last: that command waits for
     /// the tasks, and fails while another reason remains.
-    #[must_use]
     pub fn steps(&self, remedies: &[PlacementRemedy]) -> String {
         let (mut steps, mut of_node, mut of_service) = (Vec::new(), Vec::new(), Vec::new());
         for remedy in remedies {

@@ -84,7 +84,6 @@ impl TopologySpread {
     }
 
     /// Returns the first topology spread limit of the service that one more task on a node would exceed.
-    #[must_use]
     pub fn exceeded_on(&self, node: &Node) -> Option<SpreadLimitSource> {
         let is_full = |counts: &&TopologyDomainTaskCounts| {
             label_value(node, &counts.key).is_some_and(|value| counts.is_full(value))
@@ -94,20 +93,17 @@ impl TopologySpread {
 
     /// Whether a topology domain, such as a zone, has reached the service's spread limit and may take no more tasks.
     /// `level` is the index of the domain's label key in the service's spread preferences ([`NodeRequirements::spread`]).
-    #[must_use]
     pub fn is_full(&self, level: usize, value: &str) -> bool {
         self.limits.iter().any(|counts| counts.level == Some(level) && counts.is_full(value))
     }
 
     /// Whether the service's spread preference at index `level` ([`NodeRequirements::spread`]) treats each node as a
     /// topology domain of its own.
-    #[must_use]
     pub fn is_per_node(&self, level: usize) -> bool {
         self.limits.iter().any(|counts| counts.level == Some(level) && counts.key == HOSTNAME_KEY)
     }
 
     /// Whether the service has no topology spread limit.
-    #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.limits.is_empty()
     }

@@ -16,7 +16,6 @@ const MAX_AUTHORS: usize = 8;
 impl State {
     /// Returns who has made `changes` to a stack since the entry `previous` of its history, in the order of their changes and
     /// with commas. It is empty if the state no longer has their audit records.
-    #[must_use]
     pub fn authors_of_changes(
         &self,
         stack: &str,

@@ -32,7 +32,6 @@ pub struct StackHistoryEdit<'a> {
 
 impl<'a> StackHistoryEdit<'a> {
     /// Begins to edit the history of the named stack, which need not exist.
-    #[must_use]
     pub fn new(state: &'a State, name: &str) -> Self {
         Self { state, stack: state.stack_or_new(name), added: BTreeMap::new() }
     }
@@ -77,7 +76,6 @@ impl<'a> StackHistoryEdit<'a> {
     }
 
     /// Returns the snapshot of the stack that a deployment has recorded, if it has one.
-    #[must_use]
     pub fn snapshot(&self, record: &DeployRecord) -> Option<StackSnapshot> {
         let RecordedSnapshot::Stored(id) = record.snapshot else { return None };
         let index = self.index(id)?;
@@ -93,7 +91,6 @@ impl<'a> StackHistoryEdit<'a> {
     ///
     /// The earlier commands only add content. The last one writes the stack, provided that nobody else has done so
     /// meanwhile. It also removes the content, secrets and configs that only expired deployments needed.
-    #[must_use]
     pub fn into_commands(self, now: Timestamp) -> Vec<Vec<Change>> {
         let Some(write) = self.state.stack_change(self.stack.clone()) else { return Vec::new() };
         let needed = self.needed_contents();

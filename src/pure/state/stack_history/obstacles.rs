@@ -13,7 +13,6 @@ use crate::State;
 
 impl State {
     /// Returns the reasons why services cannot be rolled back to a snapshot of their stack, by service name.
-    #[must_use]
     pub fn rollback_obstacles(&self, snapshot: &StackSnapshot) -> BTreeMap<String, Vec<String>> {
         let obstacles = snapshot.services.iter().map(|(name, service)| {
             let mut found = self.missing_secrets_and_configs(&service.spec);

@@ -14,7 +14,6 @@ use crate::{ObjectKey, SecretOrConfigConsumer, State};
 impl State {
     /// Returns the history of a secret's or config's own stack as a consumer, if a recorded deployment names the object.
     /// This consumer keeps deployments from cleaning the object up, but does not prevent its removal by a user.
-    #[must_use]
     pub fn history_consumer(&self, key: ObjectKey) -> Option<SecretOrConfigConsumer> {
         let stack = stack_of(&self.secret_or_config_spec(key)?.labels);
         let specs = self.contents_of(Stack::id_of(stack)).filter_map(|it| recorded_spec(it));

@@ -34,57 +34,48 @@ impl CurrentVolumeCopy {
     }
 
     /// Returns the records of the service replicas that have their data in this copy of the volume (volume claims).
-    #[must_use]
     pub fn claims(&self) -> &[Arc<VolumeClaim>] {
         &self.claims
     }
 
     /// Returns the node that holds this copy of the volume.
-    #[must_use]
     pub fn node(&self) -> NodeId {
         self.claims[0].node
     }
 
     /// The volume's name.
-    #[must_use]
     pub fn volume(&self) -> &str {
         &self.claims[0].volume
     }
 
     /// Returns the data set ID of this copy of the volume. The ID identifies one unbroken history of writes to the
     /// volume, and stays the same when the volume is moved.
-    #[must_use]
     pub fn data_set(&self) -> Option<VolumeDataSetId> {
         self.claims.iter().find_map(|it| it.data_set)
     }
 
     /// How certain it is that this copy of the volume exists on its node.
-    #[must_use]
     pub fn presence(&self) -> VolumeExistenceCertainty {
         self.claims.iter().map(|it| it.presence).max().unwrap_or_default()
     }
 
     /// The standby copy of this volume, which is kept up to date on another node.
-    #[must_use]
     pub fn standby(&self) -> Option<&StandbyCopy> {
         self.claims.iter().find_map(|it| it.standby.as_ref())
     }
 
     /// The time up to which the managers know the versions of a standby copy. It is never before this node got the volume:
     /// earlier versions have the serials of another node.
-    #[must_use]
     pub fn standby_recorded_as_of(&self, standby: &StandbyCopy) -> Timestamp {
         self.claims().iter().map(|it| it.since).fold(standby.copied, Timestamp::max)
     }
 
     /// The serial that this copy must have reached, because its standby copy has; 0 if none is known.
-    #[must_use]
     pub fn serial(&self) -> u64 {
         self.standby().map_or(0, |it| it.serial)
     }
 
     /// Whether this copy of the volume is being moved or restored, so that tasks may not use it now.
-    #[must_use]
     pub fn is_in_maintenance(&self) -> bool {
         self.claims.iter().any(|it| it.is_in_maintenance())
     }
@@ -117,7 +108,6 @@ pub struct VolumeOwnershipLookup<'a> {
 impl State {
     /// Returns a view for queries about volumes and their copies. It uses the stored volume claims, which record the node
     /// that holds each replica's volume.
-    #[must_use]
     pub const fn data(&self) -> VolumeOwnershipLookup<'_> {
         VolumeOwnershipLookup { state: self, claims: &self.claim_table }
     }
@@ -127,7 +117,6 @@ impl<'a> VolumeOwnershipLookup<'a> {
     /// Returns how a service replica uses a volume, for example as a writer or a reader, given the record of that use
     /// (volume claim). Records stored in data format version 4 lack this information, so it is derived from the service's
     /// spec; without a spec, the replica counts as a writer.
-    #[must_use]
     pub fn role(self, claim: &VolumeClaim) -> VolumeClaimRole {
         claim.role.unwrap_or_else(|| {
             let service = self.state.service_named(&claim.service);
@@ -149,7 +138,6 @@ impl<'a> VolumeOwnershipLookup<'a> {
     }
 
     /// Returns the copies of a volume that some service replica uses in the given role, such as writer or reader.
-    #[must_use]
     pub fn copies_in_role(self, volume: &str, role: VolumeClaimRole) -> Vec<CurrentVolumeCopy> {
         let claims: Vec<_> = self.claims.on_volume(volume).collect();
         let copies = claims.chunk_by(|a, b| a.node == b.node);
@@ -162,20 +150,17 @@ impl<'a> VolumeOwnershipLookup<'a> {
     }
 
     /// Whether any service replica is recorded as a writer of a volume with this name, on any node.
-    #[must_use]
     pub fn is_written(self, volume: &str) -> bool {
         self.claims.on_volume(volume).any(|it| self.is_writer(it))
     }
 
     /// Whether any service replica is recorded as a writer of the given node's copy of a volume.
-    #[must_use]
     pub fn is_written_on(self, node: NodeId, volume: &str) -> bool {
         self.claims.on_copy(node, volume).any(|it| self.is_writer(it))
     }
 
     /// Whether a global service must skip a node, because the service reads a volume whose up-to-date copy is on another
     /// node.
-    #[must_use]
     pub fn excludes(
         self,
         service: &str,
@@ -190,7 +175,6 @@ impl<'a> VolumeOwnershipLookup<'a> {
     }
 
     /// The current copies of a volume. There is only one, unless replicas have separate copies.
-    #[must_use]
     pub fn current_copies(self, volume: &str) -> Vec<CurrentVolumeCopy> {
         let written = self.copies_in_role(volume, VolumeClaimRole::Writer);
         if written.is_empty() {
@@ -202,14 +186,12 @@ impl<'a> VolumeOwnershipLookup<'a> {
 
     /// Returns a node's copy of a volume if any service replica is recorded as using it, whether as a writer, as a reader
     /// or otherwise.
-    #[must_use]
     pub fn claimed_copy(self, node: NodeId, volume: &str) -> Option<CurrentVolumeCopy> {
         CurrentVolumeCopy::of(self.claims.on_copy(node, volume))
     }
 
     /// Returns a node's copy of a volume if it is the current one. If the volume has no current copy, a copy with
     /// replaceable data, such as a cache, is returned too.
-    #[must_use]
     pub fn current_copy(self, node: NodeId, volume: &str) -> Option<CurrentVolumeCopy> {
         let copy = self.claimed_copy(node, volume)?;
         let is_current = || {
@@ -221,7 +203,6 @@ impl<'a> VolumeOwnershipLookup<'a> {
     }
 
     /// A node's report of a volume; `None` if the node does not have the volume.
-    #[must_use]
     pub fn reported(self, node: NodeId, volume: &str) -> Option<&'a ReportedVolume> {
         self.state.node(node)?.volumes().iter().find(|it| it.name == volume && !it.missing)
     }
@@ -231,20 +212,17 @@ impl<'a> VolumeOwnershipLookup<'a> {
     }
 
     /// The name of the node that holds a copy of a volume, even if the node was removed.
-    #[must_use]
     pub fn host(self, copy: &CurrentVolumeCopy) -> String {
         let node = self.state.node(copy.node());
         node.map_or_else(|| copy.claims[0].host.clone(), |node| node.title())
     }
 
     /// Returns the name of a node's copy of a volume as users write it: `NODE/VOLUME`.
-    #[must_use]
     pub fn title(self, copy: &CurrentVolumeCopy) -> String {
         self.state.volume_reference(copy.node(), copy.volume())
     }
 
     /// Returns the word that selects the node of a copy in a command line.
-    #[must_use]
     pub fn node_reference(self, copy: &CurrentVolumeCopy) -> String {
         self.state
             .node(copy.node())
@@ -252,13 +230,11 @@ impl<'a> VolumeOwnershipLookup<'a> {
     }
 
     /// The reason why the node that holds a copy of a volume accepts no tasks, if any.
-    #[must_use]
     pub fn unavailability(self, copy: &CurrentVolumeCopy) -> Option<VolumeNodeUnavailableReason> {
         VolumeNodeUnavailableReason::of(self.state.node(copy.node()).map(Arc::as_ref))
     }
 
     /// Whether the node that should hold this copy of a volume once had the volume, and now reports that it is missing.
-    #[must_use]
     pub fn is_missing(self, copy: &CurrentVolumeCopy) -> bool {
         let Some(node) = self.state.node(copy.node()) else { return false };
         // A task that is waiting on its node shows that the node has checked for the volume.
@@ -280,7 +256,6 @@ impl<'a> VolumeOwnershipLookup<'a> {
 
     /// Whether a volume was never moved to another node or detached from its service. In that case, an untracked volume
     /// of the same name on another node is not known to be an outdated copy.
-    #[must_use]
     pub fn is_unmoved(self, volume: &str) -> bool {
         let mut claims = self.claims.on_volume(volume);
         claims.all(|it| {
@@ -289,7 +264,6 @@ impl<'a> VolumeOwnershipLookup<'a> {
     }
 
     /// The newest record that a node's copy of a volume became outdated, if any.
-    #[must_use]
     pub fn superseded(self, node: NodeId, volume: &str) -> Option<SupersededCopy> {
         let all = self.claims.on_volume(volume).flat_map(|it| &it.superseded);
         all.filter(|it| it.node == node).max_by_key(|it| it.until).copied()
@@ -297,7 +271,6 @@ impl<'a> VolumeOwnershipLookup<'a> {
 
     /// Returns a node's copy of a volume if it is a standby, incomplete or outdated copy, which no task may use. Returns
     /// `None` if the copy is up to date, is empty, or holds no service's data.
-    #[must_use]
     pub fn other_copy(self, node: NodeId, volume: &str) -> Option<InactiveVolumeCopy> {
         let held = self.reported(node, volume).filter(|it| !it.share)?;
         let known = |at: Timestamp| (at.0 > 0).then_some(at);
@@ -327,7 +300,6 @@ impl<'a> VolumeOwnershipLookup<'a> {
     }
 
     /// The copies of a volume that are not current, the newest first.
-    #[must_use]
     pub fn other_copies(self, volume: &str) -> Vec<InactiveVolumeCopy> {
         let nodes = self.state.nodes.values();
         let mut all: Vec<_> = nodes.filter_map(|node| self.other_copy(node.id, volume)).collect();

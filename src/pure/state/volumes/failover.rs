@@ -88,7 +88,6 @@ pub struct FailoverPlan {
 
 impl FailoverPlan {
     /// The length of the period that includes all writes that the failover would lose, in seconds and rounded up.
-    #[must_use]
     pub fn missing_seconds(&self) -> u64 {
         seconds_rounded_up(self.fenced_at.since(self.copied))
     }
@@ -104,7 +103,6 @@ fn labelled_policy(spec: &ServiceSpec) -> Option<FailoverPolicy> {
 
 impl<'a> FailoverGroup<'a> {
     /// Returns the groups for which failover is requested, or whose standby copies are left from such a request.
-    #[must_use]
     pub fn all(state: &'a State) -> Vec<Self> {
         let is_candidate = |claim: &&Arc<VolumeClaim>| {
             let spec = state.service_named(&claim.service).and_then(|it| state.current_spec(it));
@@ -122,31 +120,26 @@ impl<'a> FailoverGroup<'a> {
     }
 
     /// Returns the group of a node's volume; `None` if no service has its data there.
-    #[must_use]
     pub fn of(state: &'a State, node: NodeId, volume: &str) -> Option<Self> {
         let copy = state.data().claimed_copy(node, volume)?;
         Some(Self { state, group: VolumeGroup::of(state.data(), vec![copy]), node })
     }
 
     /// The current copies of the group's volumes; there is at least one.
-    #[must_use]
     pub fn copies(&self) -> &[CurrentVolumeCopy] {
         &self.group.copies
     }
 
     /// The service replicas that use the group's volumes.
-    #[must_use]
     pub fn members(&self) -> &[VolumeGroupMember] {
         &self.group.members
     }
 
-    /// The volume claims of all volumes of the group.
     pub fn claims(&self) -> impl Iterator<Item = &Arc<VolumeClaim>> {
         self.copies().iter().flat_map(CurrentVolumeCopy::claims)
     }
 
     /// The names of the group's volumes.
-    #[must_use]
     pub fn volumes(&self) -> BTreeSet<&str> {
         self.copies().iter().map(CurrentVolumeCopy::volume).collect()
     }
@@ -164,7 +157,6 @@ impl<'a> FailoverGroup<'a> {
     }
 
     /// The group's policy: that of `volume copy --failover`, or else the strictest one in its writers' labels.
-    #[must_use]
     pub fn policy(&self) -> Option<FailoverPolicy> {
         let of_labels = self.writers().filter_map(|it| labelled_policy(&it.spec));
         let of_command = self.claims().find_map(|it| it.failover);
@@ -172,20 +164,17 @@ impl<'a> FailoverGroup<'a> {
     }
 
     /// The name of a service whose labels request failover for the group.
-    #[must_use]
     pub fn labelled_service(&self) -> Option<&str> {
         let labelled = self.writers().find(|it| labelled_policy(&it.spec).is_some());
         labelled.map(|it| it.service.name.as_str())
     }
 
     /// The standby copy of one of the group's volumes, if it is kept for failover.
-    #[must_use]
     pub fn standby(&self) -> Option<&StandbyCopy> {
         self.claims().filter_map(|it| it.standby.as_ref()).find(|it| it.is_for_failover)
     }
 
     /// The point in time of the standby copies; `None` unless all volumes have one of the same time on the same node.
-    #[must_use]
     pub fn copied(&self) -> Option<Timestamp> {
         let first = self.standby().filter(|it| it.copied > Timestamp::default())?;
         let is_same = |it: &StandbyCopy| (it.node, it.copied) == (first.node, first.copied);
@@ -193,26 +182,22 @@ impl<'a> FailoverGroup<'a> {
     }
 
     /// Whether the node with the current copies is down or was removed.
-    #[must_use]
     pub fn is_lost(&self) -> bool {
         self.state.node(self.node).is_none_or(|it| down_since(it).is_some())
     }
 
     /// Whether the volumes are not ready for standby copies: they are yet to be created, or are being moved or restored.
-    #[must_use]
     pub fn is_in_transition(&self) -> bool {
         let is_new = |it: &CurrentVolumeCopy| it.presence() == VolumeExistenceCertainty::Reserved;
         self.copies().iter().any(|it| is_new(it) || it.is_in_maintenance())
     }
 
     /// Returns why one of the volumes may have a newer copy than the group's, after a restore of the cluster.
-    #[must_use]
     pub fn uncertainty(&self) -> Option<ClaimUncertainty> {
         self.copies().iter().find_map(|copy| self.state.data().uncertainty(copy))
     }
 
     /// Decides what the leader does next.
-    #[must_use]
     pub fn next_step(&self, attempts: &StandbyAttempts, now: Timestamp) -> FailoverStep {
         if self.is_in_transition() {
             return FailoverStep::Wait;
@@ -293,9 +278,6 @@ impl<'a> FailoverGroup<'a> {
     }
 
     /// Plans the failover of the group. While its node is up, the result tells what a loss at this moment would lead to.
-    ///
-    /// # Errors
-    /// Returns the reason why the volumes do not fail over automatically.
     pub fn plan(&self, now: Timestamp) -> Result<FailoverPlan, FailoverObstacle> {
         let policy = self.policy().filter(|_| !self.members().is_empty());
         let policy = policy.ok_or(FailoverObstacle::NotRequested)?;
@@ -392,9 +374,6 @@ impl<'a> FailoverGroup<'a> {
     }
 
     /// Checks that the group's services can leave their node, and that a disconnected node would stop those that write.
-    ///
-    /// # Errors
-    /// Names the first service that prevents a failover.
     pub fn check_services(&self) -> Result<(), FailoverObstacle> {
         if let Some(claim) = self.claims().find(|it| matches!(it.slot, Slot::Node(_))) {
             return Err(FailoverObstacle::GlobalService(claim.service.clone()));
@@ -416,7 +395,6 @@ impl<'a> FailoverGroup<'a> {
 
 /// Returns a claim's standby copy once it is kept on the given node. An earlier copy counts only if it is on that node. The
 /// serial stays in any case: it must keep growing, or a former standby node that returns would seem to be ahead of the source.
-#[must_use]
 pub fn standby_on(claim: &VolumeClaim, node: &Node, policy: FailoverPolicy) -> StandbyCopy {
     let known = claim.standby.clone().filter(|it| it.is_for_failover && it.node == node.id);
     let every = policy.every.as_secs();

@@ -11,7 +11,6 @@ impl VolumeOwnershipLookup<'_> {
     ///
     /// A service can still read from a full disk, so that counts only while the standby node has space. Otherwise two full hosts
     /// would also hand the volume back and forth.
-    #[must_use]
     pub fn fault(self, copy: &CurrentVolumeCopy) -> Option<VolumeFault> {
         let report = self.state.node(copy.node())?.volume_faults()?;
         if report.behind.get(copy.volume()) == Some(&copy.serial()) {

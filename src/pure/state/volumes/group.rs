@@ -47,20 +47,17 @@ pub struct VolumeGroupMember {
 
 impl VolumeGroupMember {
     /// Creates the entry for a single service replica (slot) that belongs to no group of volumes.
-    #[must_use]
     pub fn new(service: &Arc<Service>, spec: &Arc<ServiceSpec>, slot: Slot) -> Self {
         let (service, spec) = (Arc::clone(service), Arc::clone(spec));
         Self { volumes: spec.tied_volumes(slot), service, spec, slot, on_node: BTreeSet::new() }
     }
 
     /// Returns the input for computing on which nodes this service replica (slot) may run, given its volumes.
-    #[must_use]
     pub fn request(&self) -> SlotPlacementRequest<'_> {
         SlotPlacementRequest { spec: &self.spec, slot: self.slot, volumes: &self.volumes }
     }
 
     /// Whether this service replica (slot) is meant to have a task, either at all times or during each run of a job.
-    #[must_use]
     pub fn is_wanted(&self) -> bool {
         let count = self.service.replicas(&self.spec).or_else(|| self.spec.mode.slots());
         // The first slot counts even if the service is scaled to zero.
@@ -73,7 +70,6 @@ impl VolumeGroupMember {
 
 impl VolumeGroup {
     /// Builds the group of volumes that must move together with the given volume copies, which are on one node.
-    #[must_use]
     pub fn of(data: VolumeOwnershipLookup<'_>, copies: Vec<CurrentVolumeCopy>) -> Self {
         let mut group = Self { copies, members: Vec::new() };
         let Some(node) = group.copies.first().map(CurrentVolumeCopy::node) else { return group };
@@ -100,14 +96,12 @@ impl VolumeGroup {
 
     /// Returns the names of the services that mount the given volume, among those that use this group of volumes that
     /// move together.
-    #[must_use]
     pub fn users_of(mut self, volume: &str) -> Vec<String> {
         self.members.retain(|member| member.volumes.iter().any(|it| it.name == volume));
         self.services()
     }
 
     /// Returns the names of the services that use any volume in this group of volumes that move together.
-    #[must_use]
     pub fn services(&self) -> Vec<String> {
         let names: BTreeSet<_> = self.members.iter().map(|it| it.service.name.clone()).collect();
         names.into_iter().collect()
@@ -182,7 +176,6 @@ fn slots_of(
 
 /// The reason why a node cannot run the given replicas together, with a command that would fix it if there is one; `None`
 /// if the node can run them.
-#[must_use]
 pub fn refusal_to_run(state: &State, node: &Node, members: &[VolumeGroupMember]) -> Option<String> {
     let comes =
         |service, slot| members.iter().any(|it| (it.service.id, it.slot) == (service, slot));

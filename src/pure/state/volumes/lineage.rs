@@ -46,7 +46,6 @@ pub struct NewerCopy {
 
 impl ClaimUncertainty {
     /// Describes the uncertainty briefly enough for the error column of a table.
-    #[must_use]
     pub fn text(&self, state: &State) -> String {
         match self.newer.first().and_then(|it| state.node(it.node)) {
             Some(node) => format!("newer data on {}", node.title()),
@@ -55,7 +54,6 @@ impl ClaimUncertainty {
     }
 
     /// Lists the first of the awaited hosts.
-    #[must_use]
     pub fn awaited_names(&self) -> String {
         match self.awaited.split_at_checked(3) {
             Some((first, rest @ [_, ..])) => {
@@ -76,13 +74,11 @@ fn has_reported(node: &Node, restore: &ClusterRestore) -> bool {
 
 impl State {
     /// The cluster's last restore or recovery, if any.
-    #[must_use]
     pub fn last_restore(&self) -> Option<&ClusterRestore> {
         self.cluster.as_ref()?.spec.last_restore.as_ref()
     }
 
     /// Returns the record of a restore of this state that removes some managers.
-    #[must_use]
     pub fn restore_record<'a>(
         &self,
         now: Timestamp,
@@ -95,7 +91,6 @@ impl State {
     }
 
     /// The host names of the managers that the last restore removed, and that have not reported as new nodes.
-    #[must_use]
     pub fn awaited_managers(&self) -> BTreeSet<String> {
         let Some(restore) = self.last_restore() else { return BTreeSet::new() };
         let is_back = |name: &String| {
@@ -105,7 +100,6 @@ impl State {
     }
 
     /// The names of the hosts of the restored state that have not reported their volumes since the restore.
-    #[must_use]
     pub fn awaited_hosts(&self) -> Vec<String> {
         let Some(restore) = self.last_restore() else { return Vec::new() };
         let is_awaited = |node: &&Arc<Node>| {
@@ -120,7 +114,6 @@ impl State {
 
     /// The time for the claims of a volume whose data a user chooses now. It is behind no lineage, even if the clock of the
     /// restored cluster is.
-    #[must_use]
     pub fn time_of_choice(&self, volume: &str) -> Timestamp {
         let Some(restore) = self.last_restore() else { return self.clock };
         let reported = self.nodes.values().filter_map(|it| self.data().reported(it.id, volume));
@@ -130,7 +123,6 @@ impl State {
 
 impl VolumeOwnershipLookup<'_> {
     /// The lineage of a current copy, which its node records and its transfers pass on.
-    #[must_use]
     pub fn lineage(self, copy: &CurrentVolumeCopy) -> VolumeLineage {
         let claimed = self.claimed_lineage(copy.claims());
         // The data may have left the node and come back after the backup.
@@ -142,7 +134,6 @@ impl VolumeOwnershipLookup<'_> {
     }
 
     /// The lineage that a transfer from a node passes on. A volume whose claims were lost in a restore has only its own.
-    #[must_use]
     pub fn lineage_on(self, node: NodeId, volume: &str) -> VolumeLineage {
         let own = || self.reported(node, volume).filter(|_| self.has_lost_claims(node, volume));
         let claimed = self.claimed_copy(node, volume).map(|it| self.lineage(&it));
@@ -151,7 +142,6 @@ impl VolumeOwnershipLookup<'_> {
 
     /// Whether a node's copy was superseded before the last restore of the cluster. It may have writes that the current copy
     /// lacks, although the restored claims name its data set: they know of no failover after the backup.
-    #[must_use]
     pub fn is_superseded_before_restore(self, node: NodeId, volume: &str) -> bool {
         let marker = self.reported(node, volume).and_then(|it| it.marker);
         marker.zip(self.state.last_restore()).is_some_and(|(marker, restore)| {
@@ -165,13 +155,11 @@ impl VolumeOwnershipLookup<'_> {
     }
 
     /// Returns why a current copy may not be the newest one.
-    #[must_use]
     pub fn uncertainty(self, copy: &CurrentVolumeCopy) -> Option<ClaimUncertainty> {
         VolumePlacementResolver::default().uncertainty(self, copy)
     }
 
     /// The uncertainties of all claims of a volume, including detached ones.
-    #[must_use]
     pub fn uncertainties(self, volume: &str) -> Vec<ClaimUncertainty> {
         if self.state.last_restore().is_none() {
             return Vec::new();
@@ -191,20 +179,17 @@ impl VolumeOwnershipLookup<'_> {
     }
 
     /// Whether a node's copy of a volume is newer than the one that the claims name.
-    #[must_use]
     pub fn is_newer(self, node: NodeId, volume: &str) -> bool {
         self.uncertainties(volume).iter().flat_map(|it| &it.newer).any(|it| it.node == node)
     }
 
     /// Whether the slot of a claim went on with a node's copy after the backup from which the claim was restored.
-    #[must_use]
     pub fn is_succeeded_on(self, claim: &VolumeClaim, node: NodeId) -> bool {
         let held = self.state.last_restore().and_then(|_| self.reported(node, &claim.volume));
         held.zip(claim.owner()).and_then(|(it, slot)| it.lineage.since(&slot)) > Some(claim.since)
     }
 
     /// Whether a node's copy, marked or not, is from before a restore that has left its volume without any claim.
-    #[must_use]
     pub fn is_copy_of_lost_volume(self, node: NodeId, volume: &str) -> bool {
         let since = || self.reported(node, volume)?.lineage.latest();
         self.state.last_restore().is_some_and(|restore| since().is_some_and(|it| it < restore.at))
@@ -212,7 +197,6 @@ impl VolumeOwnershipLookup<'_> {
     }
 
     /// Whether a node's volume has the data of slots whose claims were made after the backup, and are therefore lost.
-    #[must_use]
     pub fn has_lost_claims(self, node: NodeId, volume: &str) -> bool {
         let is_lost = |held: &ReportedVolume| {
             let mut known = self.claims.on_volume(volume).filter_map(|it| it.owner());
@@ -228,7 +212,6 @@ impl VolumeOwnershipLookup<'_> {
 
 impl VolumePlacementResolver {
     /// Returns why a current copy may not be the newest one.
-    #[must_use]
     pub fn uncertainty(
         &self,
         data: VolumeOwnershipLookup<'_>,

@@ -79,7 +79,6 @@ pub enum VolumePlacementError {
 }
 
 /// Whether the constraints of a spec allow a node.
-#[must_use]
 pub fn allows(spec: &ServiceSpec, node: &Node) -> bool {
     spec.task_template.placement.as_ref().is_none_or(|it| it.allows(node))
 }
@@ -117,20 +116,17 @@ fn obstacle_of(
 
 impl VolumePlacement {
     /// Whether the location of a task's volumes allows the task to run on a node.
-    #[must_use]
     pub fn allows(&self, node: NodeId) -> bool {
         self.obstacle.is_none() && self.has_data_on(node) && !self.barred.contains(&node)
     }
 
     /// Whether a node has all data that the task needs.
-    #[must_use]
     pub fn has_data_on(&self, node: NodeId) -> bool {
         self.only.as_ref().is_none_or(|only| only.contains(&node))
     }
 
     /// Detects that all nodes with a task's volume data are unavailable. Returns one volume copy that the task needs, and
     /// the reason why its node accepts no tasks; `None` if any node with the data accepts tasks.
-    #[must_use]
     pub fn away(
         &self,
         data: VolumeOwnershipLookup<'_>,

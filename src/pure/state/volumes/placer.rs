@@ -67,7 +67,6 @@ pub struct VolumePlacementResolver {
 
 impl VolumePlacementResolver {
     /// Computes the nodes on which a slot's task may run.
-    #[must_use]
     pub fn place(
         &self,
         data: VolumeOwnershipLookup<'_>,
@@ -330,7 +329,6 @@ impl VolumePlacementResolver {
     }
 
     /// Whether another service needs a volume of a spec, too.
-    #[must_use]
     pub fn is_shared(&self, state: &State, spec: &ServiceSpec, volume: &str) -> bool {
         let mut users = self.users(state).get(volume).into_iter().flatten();
         // A service that runs on every node finds a volume on each.

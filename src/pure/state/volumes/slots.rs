@@ -64,7 +64,6 @@ pub(super) fn node_kept_for_first_slot(
 impl VolumeOwnershipLookup<'_> {
     /// Whether only global services write to a node's copy of a volume, while replicas have their data in another copy. A
     /// replica that reads the volume is placed with the latter.
-    #[must_use]
     pub fn yields_to_replicas(self, node: NodeId, volume: &str) -> bool {
         let mut copies = self.copies_in_role(volume, VolumeClaimRole::Writer);
         copies.retain(|copy| replica_claims(self, copy).next().is_some());

@@ -81,7 +81,6 @@ impl VolumeClaimTable {
     }
 
     /// Returns the record (volume claim) of which node holds the named volume of one service replica (slot).
-    #[must_use]
     pub fn find(&self, service: &str, slot: Slot, volume: &str) -> Option<&Arc<VolumeClaim>> {
         self.of_slot(service, slot).find(|claim| claim.volume == volume)
     }

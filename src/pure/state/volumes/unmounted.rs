@@ -33,7 +33,6 @@ pub struct MountChange {
 
 impl State {
     /// Returns the effect of a new spec for a service, which need not exist yet.
-    #[must_use]
     pub fn mount_change(&self, service: ServiceId, next: &ServiceSpec) -> MountChange {
         if next.is_one_off() || next.is_attachment() {
             return MountChange::default();
@@ -53,7 +52,6 @@ impl State {
     }
 
     /// Returns the entries to store with a service's next spec version.
-    #[must_use]
     pub fn unmounted_after(&self, service: ServiceId, next: &ServiceSpec) -> Vec<UnmountedData> {
         self.mount_change(service, next).unmounted.into_iter().take(MAX_ENTRIES).collect()
     }
@@ -71,14 +69,12 @@ impl State {
     }
 
     /// Returns the data that a service no longer mounts, and that still exists as far as is known.
-    #[must_use]
     pub fn unmounted_data(&self, service: &Service) -> Vec<&UnmountedData> {
         let Some(version) = self.spec(service.id, service.current) else { return Vec::new() };
         version.unmounted.iter().filter(|it| self.exists(&version.spec, &it.location)).collect()
     }
 
     /// Returns the hosts with a current copy of a volume that a service had; none for other locations.
-    #[must_use]
     pub fn hosts_with_data(&self, spec: &ServiceSpec, location: &DataLocation) -> BTreeSet<String> {
         let data = self.data();
         let claims = self.claims_at(spec, location).filter(|it| !it.detached);
@@ -87,7 +83,6 @@ impl State {
     }
 
     /// Returns the `VOLUME` paths that the images of a service spec declare, as reported by the nodes.
-    #[must_use]
     pub fn reported_image_volumes(&self, spec: &ServiceSpec) -> ImageVolumes {
         let mut known = ImageVolumes::new();
         for image in spec.images_with_persistent_mounts() {

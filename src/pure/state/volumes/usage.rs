@@ -11,20 +11,17 @@ use crate::State;
 
 impl State {
     /// Returns the backup settings that a volume has last had.
-    #[must_use]
     pub fn last_backup_plan(&self, volume: &str) -> Option<BackupPlan> {
         let mut labels = self.claims_by_last_use(volume).map(|it| &it.usage.backup_labels);
         plan_from(labels.find(|it| !it.is_empty())?)
     }
 
     /// Returns the version of the database that has last worked with a volume's files.
-    #[must_use]
     pub fn last_database(&self, volume: &str) -> Option<DatabaseVersion> {
         self.claims_by_last_use(volume).filter(|it| !it.detached).find_map(|it| it.usage.database)
     }
 
     /// Whether the current spec of a claim's service mounts its volume.
-    #[must_use]
     pub fn is_mounted(&self, claim: &VolumeClaim) -> bool {
         let service = self.service_named(&claim.service).filter(|it| !it.removing);
         let spec = service.and_then(|it| self.current_spec(it));

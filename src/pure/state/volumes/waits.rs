@@ -16,7 +16,6 @@ use crate::State;
 
 impl VolumePlacementError {
     /// Describes why a task's volumes keep it from running, briefly enough for the error column of a table.
-    #[must_use]
     pub fn text(&self, data: VolumeOwnershipLookup<'_>) -> String {
         let host = |node| data.state.node(node).map(|it| it.title()).unwrap_or_default();
         match self {
@@ -49,7 +48,6 @@ impl VolumePlacementError {
 
 impl State {
     /// The nodes on which a task may run, given its volumes; `None` if it has no volumes.
-    #[must_use]
     pub fn data_placement(
         &self,
         placer: &VolumePlacementResolver,
@@ -64,7 +62,6 @@ impl State {
     }
 
     /// The nodes to which a global service is restricted by the volumes that it reads; `None` if it is not restricted.
-    #[must_use]
     pub fn data_nodes(&self, spec: &ServiceSpec) -> Option<BTreeSet<NodeId>> {
         let sources = spec.mode.is_per_node().then(|| spec.tied_sources(&spec.labels));
         let sources = sources.filter(|it| !it.is_empty())?;
@@ -77,7 +74,6 @@ impl State {
     /// If a task cannot run because the node that holds its volume is unavailable, returns the record of that volume's
     /// location (volume claim) and the reason why the node is unavailable. Returns `None` if the task is running or waits
     /// for something else.
-    #[must_use]
     pub fn data_away(
         &self,
         task: &Task,
@@ -94,7 +90,6 @@ impl State {
 impl VolumeOwnershipLookup<'_> {
     /// Whether a copy of a volume is usable as far as is known: its node is reachable, the volume is not missing, and the
     /// node has no status file for the volume that keeps containers from using it.
-    #[must_use]
     pub fn is_usable(self, copy: &CurrentVolumeCopy) -> bool {
         let node = self.state.node(copy.node());
         node.is_some_and(|it| it.status.reachability != Reachability::Unreachable)
@@ -105,7 +100,6 @@ impl VolumeOwnershipLookup<'_> {
     /// Detects a copy of a volume that is up to date according to the cluster state, while the status file that its node
     /// keeps for it forbids starting containers on it. Returns the kind of copy, such as standby or outdated, that the
     /// file declares.
-    #[must_use]
     pub fn contradicting_marker(self, copy: &CurrentVolumeCopy) -> Option<InactiveVolumeCopyKind> {
         let marker = self.reported(copy.node(), copy.volume())?.marker;
         marker.map(|it| it.kind).filter(|_| !copy.is_in_maintenance())

@@ -161,9 +161,6 @@ impl StackFollowArgs {
 }
 
 /// Waits for a requested check and its deployment.
-///
-/// # Errors
-/// Fails unless the stack then runs the branch's commit.
 pub(super) async fn wait_for_check(
     ctx: &mut CommandContext,
     stack: &str,

@@ -13,9 +13,6 @@ pub(crate) struct BlockedDetector {
 
 impl BlockedDetector {
     /// Processes the obstacle of one poll.
-    ///
-    /// # Errors
-    /// Fails if the obstacle has lasted for its timeout.
     pub(crate) fn check(
         &mut self,
         service: &str,

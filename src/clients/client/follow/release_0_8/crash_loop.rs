@@ -46,9 +46,6 @@ struct ReplicaFailures {
 
 impl CrashLoopDetector {
     /// Counts the failed tasks of one poll.
-    ///
-    /// # Errors
-    /// Fails if a replica is in a crash loop.
     pub(crate) fn check(
         &mut self,
         spec: &ServiceSpec,

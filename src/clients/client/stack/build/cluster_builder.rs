@@ -40,9 +40,6 @@ pub enum BuilderKind {
 
 impl BuilderKind {
     /// Returns the builder that a build needs at least.
-    ///
-    /// # Errors
-    /// Fails if neither builder can run the build.
     pub(crate) fn needed_for(spec: &BuildSpec) -> anyhow::Result<Self> {
         let is_needed = BuildContextFiles::of(spec, Self::BuildKit)?.needs_buildkit();
         Ok(if is_needed { Self::BuildKit } else { Self::Classic })

@@ -41,9 +41,6 @@ impl BuildOutput {
     }
 
     /// Waits for a build command, and handles its output.
-    ///
-    /// # Errors
-    /// Fails if the build fails.
     pub(super) async fn follow(
         self,
         mut build: Child,

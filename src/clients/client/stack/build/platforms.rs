@@ -12,9 +12,6 @@ use crate::reply::ApiNode;
 
 /// Returns the platforms of the nodes that meet the placement constraints, or of all nodes if none does yet. Nodes that are
 /// down or drained count, so that maintenance does not change an image and restart its service.
-///
-/// # Errors
-/// Fails if no node has reported its platform.
 pub fn of_nodes(
     nodes: &[ApiNode],
     placement: Option<&Placement>,

@@ -46,7 +46,6 @@ impl BuildKey {
     }
 }
 
-/// Returns the record of an image whose build has these keys.
 pub(super) fn record_of(keys: &[BuildKey], image: &str) -> String {
     keys.iter().map(|key| key.fingerprint(image)).collect::<Vec<_>>().join(".")
 }

@@ -65,9 +65,6 @@ impl DeploymentInProgress<'_> {
 
     /// Returns the services that have a spec of this deployment or an earlier one. The rollback sends their version numbers,
     /// so it cannot overwrite a change after this check either.
-    ///
-    /// # Errors
-    /// Fails if a rollback would undo a later change.
     async fn services_to_roll_back(&mut self, client: &Client) -> anyhow::Result<Vec<ApiService>> {
         let services = client.list_services(&stack_filter(&self.stack.name)).await?;
         if let Some(successor) = self.recorder.successor().await {

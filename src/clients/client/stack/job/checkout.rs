@@ -38,7 +38,6 @@ const MAX_ERROR_CHARS: usize = 16_000;
 
 /// Deploys the checkout in the current directory atomically, and waits until its services work. The output goes to `out` as
 /// the events of a stack job.
-#[must_use]
 pub fn deploy_checkout(
     request: CheckoutDeployRequest,
     out: &mut (dyn Write + Send),

@@ -9,9 +9,6 @@ use tar::{Builder, EntryType, Header};
 use super::local_files::{UploadEntry, UploadEntryKind, UploadListing};
 
 /// Writes the entries of a listing as an uncompressed tar archive.
-///
-/// # Errors
-/// Fails if a file cannot be read, or its size has changed since it was listed.
 pub(super) fn write(listing: &UploadListing, out: &mut dyn Write) -> io::Result<()> {
     let mut archive = Builder::new(out);
     for entry in &listing.entries {

@@ -73,10 +73,7 @@ pub(super) enum PathRefusal {
     SpecialFile,
 }
 
-/// Returns what a relative path becomes.
-///
-/// # Errors
-/// Fails if no object of the cluster would behave like the bind mount.
+/// Returns what a relative path becomes. Fails if no object of the cluster would behave like the bind mount.
 pub(super) fn convert(path: PathDescription) -> Result<PathConversion, PathRefusal> {
     use PathContent::{Directory, EmptyDirectory, File, Missing, SpecialFile};
     let is_writable = path.access == MountAccess::Write;

@@ -43,9 +43,6 @@ pub(super) fn below(directory: &RelativePath, path: &RelativePath) -> Option<Str
 }
 
 /// Decides what each path in `contents` becomes.
-///
-/// # Errors
-/// Returns one message for each path that cannot be uploaded.
 pub(super) fn decide(
     stack: &Stack,
     uses: &[RelativeMountUse],

@@ -17,9 +17,6 @@ use super::replacement::FILE_IN_IMAGE;
 use super::rewrite::{self, PathReplacement};
 
 /// Replaces each relative path of a stack with its deployed upload, volume or host path, and returns the paths' names.
-///
-/// # Errors
-/// Returns one message for each path that no running service has.
 pub(super) fn keep(stack: &mut Stack, running: &RunningStack) -> Result<Vec<String>, Vec<String>> {
     let mut by_path: BTreeMap<RelativePath, Vec<RelativeMountUse>> = BTreeMap::new();
     for used in mounts::uses(stack) {

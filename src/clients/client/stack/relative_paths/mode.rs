@@ -58,9 +58,6 @@ pub(super) fn returning_to_volumes(
 }
 
 /// Returns the mode of a deployment.
-///
-/// # Errors
-/// Returns a message for the user if the stack's data may be either in host paths or in volumes.
 pub(super) fn choose(
     uses: &[RelativeMountUse],
     running: &RunningStack,

@@ -29,9 +29,6 @@ pub(super) struct PreparedPath {
 
 impl PreparedPath {
     /// Reads a file that becomes a config or a secret, or lists the files of an image.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be read, or the files exceed a limit.
     pub(super) fn read(
         stack: &str,
         decision: &PathDecision,

@@ -10,9 +10,6 @@ use crate::observer::ClientWithOutputObserver;
 use crate::push::DirectoryImage;
 
 /// Packs the files of a listing as an image, which is not pushed yet.
-///
-/// # Errors
-/// Fails if a file cannot be read, or the cluster cannot mount images.
 pub(super) async fn pack(
     client: &Client,
     repository: ImageRepository,
@@ -23,9 +20,6 @@ pub(super) async fn pack(
 }
 
 /// Prints what each relative path becomes, and pushes the images of those paths.
-///
-/// # Errors
-/// Fails if an image cannot be pushed.
 pub(in crate::stack) async fn upload(
     session: &mut ClientWithOutputObserver<'_>,
     outcomes: &[RelativePathOutcome],

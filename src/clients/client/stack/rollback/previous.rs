@@ -41,9 +41,6 @@ pub(super) async fn plan(
 
 /// Computes the steps that roll back the last deployment, or reapply it if it was already rolled back. `completed` names the
 /// services whose tasks have run to completion.
-///
-/// # Errors
-/// Fails if there is no record of the state before the last deployment.
 pub(in crate::stack) fn undo_plan(
     stack: &str,
     present: &DeployedStackState,

@@ -29,9 +29,6 @@ use crate::stack::{
 use crate::{Client, image, reply};
 
 /// Plans the rollback of a stack to a recorded deployment, and checks the plan.
-///
-/// # Errors
-/// Fails if the deployment is not recorded, if something that it needs is gone, or if the daemon would reject a step.
 pub(super) async fn plan(
     session: &mut ClientWithOutputObserver<'_>,
     stack: &str,

@@ -101,9 +101,6 @@ fn regex_matcher(fields: &YamlMappingReader<'_>, path: &str) -> PathMatch {
 }
 
 /// Converts a `rewrite-target` to a replacement for the reverse proxy: `$1` becomes `${1}`, so that text may follow it.
-///
-/// # Errors
-/// Fails if the target is more than a path with capture groups.
 fn replacement(target: &str) -> Result<String, String> {
     let unsupported = || {
         format!(

@@ -132,10 +132,8 @@ fn is_missing_program(message: &str) -> bool {
     message.contains("executable file") && message.contains("not found")
 }
 
-/// Reads an exec session's output up to the end of the expected line, and returns that line.
-///
-/// # Errors
-/// If the output ends before that line, the error has the output, because the engine reports a failed start there.
+/// Reads an exec session's output up to the end of the expected line, and returns that line. Fails if the output ends before
+/// that line, the error has the output, because the engine reports a failed start there.
 async fn read_until(
     stream: &mut ExecStream,
     is_expected: impl Fn(&str) -> bool,

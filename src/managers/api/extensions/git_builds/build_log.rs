@@ -61,9 +61,6 @@ impl BuildLog {
     }
 
     /// Adds the next bytes of the engine's response.
-    ///
-    /// # Errors
-    /// Returns the reason why the build has failed or must be stopped.
     pub(super) fn push(&mut self, bytes: &[u8]) -> Result<(), String> {
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.partial.extend_from_slice(piece);

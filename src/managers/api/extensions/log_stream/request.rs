@@ -36,10 +36,8 @@ pub(super) enum LogTarget {
 }
 
 impl LogTarget {
-    /// Resolves the parameter `stack`, `service` or `task`.
-    ///
-    /// # Errors
-    /// 400 unless exactly one is given, 404 if it names nothing, and 403 if the caller may not see the service.
+    /// Resolves the parameter `stack`, `service` or `task`. Fails with 400 unless exactly one is given, 404 if it names
+    /// nothing, and 403 if the caller may not see the service.
     pub(super) fn resolve(
         params: &QueryParams,
         state: &State,
@@ -119,9 +117,6 @@ pub(super) struct LogLineQuery {
 
 impl LogLineQuery {
     /// Decodes the parameters `follow`, `tail`, `since`, `until`, `stream` and `search`.
-    ///
-    /// # Errors
-    /// 400 with the name of the invalid parameter.
     pub(super) fn parse(params: &QueryParams) -> Result<Self, Error> {
         let invalid =
             |name: &str, reason: &str| Error::bad_request(format!("invalid {name}: {reason}"));

@@ -22,7 +22,6 @@ use crate::{
 
 impl RemoteApi {
     /// Serves use cases on a socket for as long as their scope lasts.
-    #[must_use]
     pub fn for_app(app: App, manager: FixedManager, socket: UnixListener) -> Self {
         let deps = ApiDependencies {
             env: app.env.clone(),

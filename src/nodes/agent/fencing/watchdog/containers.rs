@@ -17,7 +17,6 @@ use super::{WritePermit, WriterContainers};
 /// The kernel's deadline is extended once less than this is left of it.
 const EXTENSION_MARGIN: Duration = Duration::from_secs(7);
 
-/// The containers of this host.
 #[derive(Debug)]
 pub(super) struct HostContainers {
     env: Env,

@@ -30,7 +30,6 @@ impl WriterContainers for InvisibleContainers {
 }
 
 impl EmbeddedWatchdog {
-    #[must_use]
     pub const fn new(env: Env) -> Self {
         Self { env, running: Mutex::new(None) }
     }

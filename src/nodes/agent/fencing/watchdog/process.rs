@@ -86,7 +86,6 @@ struct Connection {
 }
 
 impl WatchdogProcess {
-    #[must_use]
     pub fn new(env: &Env, settings: &AgentSettings, link: Arc<dyn ManagerLink>) -> Self {
         Self {
             clock: BootClock(Arc::clone(&env.clock)),

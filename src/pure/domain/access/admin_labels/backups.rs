@@ -48,7 +48,6 @@ impl ServiceSpec {
     }
 
     /// Returns the mounted volumes whose backup labels differ from those in the service's `current` spec.
-    #[must_use]
     pub fn volumes_with_changed_backups(&self, current: Option<&Self>) -> BTreeSet<&str> {
         let before =
             |volume: &str| current.map(|it| it.backup_labels_of(volume)).unwrap_or_default();
@@ -59,7 +58,6 @@ impl ServiceSpec {
     /// Returns the permissions that a deployer lacks for this spec's changes to backup labels. A change also needs the
     /// location that the volume had and the values that it replaces: it must leave an admin's backups elsewhere alone, and
     /// its author must be able to roll it back.
-    #[must_use]
     pub fn missing_backup_permissions(
         &self,
         current: Option<&Self>,

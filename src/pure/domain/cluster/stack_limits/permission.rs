@@ -21,16 +21,12 @@ pub enum StackPermission {
     BackupLocation(String),
     /// An admin-only backup label with exactly this value, as `KEY=VALUE`.
     BackupLabel(String),
-    /// Builds with BuildKit.
     #[serde(rename = "buildkit")]
     BuildKit,
 }
 
 impl StackPermission {
     /// Validates the location or the label. Both may come from a repository, and are shown to an admin as part of a command.
-    ///
-    /// # Errors
-    /// Names the value, and what is expected.
     pub fn check(&self) -> Result<(), String> {
         let (Self::BackupLocation(text) | Self::BackupLabel(text)) = self else { return Ok(()) };
         if text.len() > MAX_VALUE_BYTES || text.contains(|it: char| it.is_control() && it != '\n') {
@@ -70,8 +66,6 @@ impl fmt::Display for StackPermission {
 }
 
 impl StackLimits {
-    /// Whether the stack has a permission.
-    #[must_use]
     pub fn allows(&self, permission: &StackPermission) -> bool {
         match permission {
             StackPermission::BackupLocation(location) => {
@@ -97,7 +91,6 @@ impl StackLimits {
     }
 
     /// Returns the advice that names the command which adds permissions. The command repeats the lists that it replaces.
-    #[must_use]
     pub fn advice_to_allow(&self, permissions: &BTreeSet<StackPermission>) -> String {
         let (new, mut words) = (self.with_permissions(permissions), Vec::new());
         for (flag, before, after) in [
@@ -115,7 +108,6 @@ impl StackLimits {
 }
 
 /// Whether two texts name the same directory, or the same prefix in a bucket.
-#[must_use]
 pub fn is_same_location(one: &str, other: &str) -> bool {
     !one.is_empty() && !other.is_empty() && one.trim_end_matches('/') == other.trim_end_matches('/')
 }

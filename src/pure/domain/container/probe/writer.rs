@@ -75,12 +75,10 @@ pub enum ProbeLabelSetting {
 }
 
 impl ProbeKind {
-    /// Writes the label with the probe's handler.
     pub fn write_handler(self, labels: &mut Labels, handler: &ProbeHandlerSpec) {
         labels.insert(self.label(), handler.to_string());
     }
 
-    /// Writes the label of one setting of the probe.
     pub fn write_setting(self, labels: &mut Labels, setting: ProbeLabelSetting) {
         let (name, value) = match setting {
             ProbeLabelSetting::DelaySeconds(time) => ("delay".to_owned(), format!("{time}s")),

@@ -8,7 +8,6 @@ use crate::ServiceSpec;
 #[doc(hidden)]
 impl ServiceSpec {
     /// The network policy rules in the spec's label. Specs with invalid rules are never accepted.
-    #[must_use]
     pub fn label_rules(&self) -> BTreeSet<NetworkRule> {
         rules_from_labels(&self.labels).unwrap_or_default().into_iter().collect()
     }

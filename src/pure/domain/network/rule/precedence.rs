@@ -8,7 +8,6 @@ use super::{ConnectionPeer, NetworkRule, PolicyDecision, ProtectedDestinations, 
 impl NetworkRule {
     /// Lists the decisions of the existing network policy rules that this new rule would reverse for at least one
     /// connection. These are both decisions by a matching rule and the default denials that an `allow` rule implies.
-    #[must_use]
     pub fn overridden_decisions<'r>(&self, rules: &'r [Self]) -> Vec<PolicyDecision<'r>> {
         let mut overridden = Vec::new();
         let combined: Vec<Self> = rules.iter().chain([self]).cloned().collect();

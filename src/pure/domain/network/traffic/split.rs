@@ -12,9 +12,6 @@ pub struct TrafficSplit(pub BTreeMap<String, u32>);
 
 impl TrafficSplit {
     /// Reads the label of a service; `None` if it has none.
-    ///
-    /// # Errors
-    /// Returns a message with the expected syntax.
     pub fn of(labels: &Labels) -> Result<Option<Self>, String> {
         let Some(text) = labels.get(TRAFFIC_SPLIT) else { return Ok(None) };
         let mut weights = BTreeMap::new();
@@ -37,7 +34,6 @@ impl TrafficSplit {
         Ok(Some(Self(weights)))
     }
 
-    /// Writes the label.
     pub fn write(&self, labels: &mut Labels) {
         let items: Vec<_> = self.0.iter().map(|(name, it)| format!("{name}={it}")).collect();
         labels.insert(TRAFFIC_SPLIT.to_owned(), items.join(" "));

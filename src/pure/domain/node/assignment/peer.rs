@@ -47,14 +47,12 @@ pub struct OverlayPeer {
 
 impl OverlayPeer {
     /// The node's address on its own network.
-    #[must_use]
     pub fn underlay_addr(&self) -> IpAddr {
         self.nat.as_ref().map(|nat| nat.lan).or(self.local_addr).unwrap_or(self.addr)
     }
 
     /// The largest packet that the node sends to other nodes, whatever its interface allows. Clouds have jumbo frames only
     /// between private addresses.
-    #[must_use]
     pub const fn max_mtu(&self) -> u32 {
         if self.local_addr.is_some() { 1500 } else { u32::MAX }
     }

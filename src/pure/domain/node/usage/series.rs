@@ -34,7 +34,6 @@ pub struct SeriesSteps {
 
 impl SeriesSteps {
     /// Chooses the steps for the period of length `range` that ends now. All nodes have a reading within the last step.
-    #[must_use]
     pub fn ending_at(now: Timestamp, range: Duration) -> Self {
         let step = if range <= DENSE_RANGE {
             SHORTEST_STEP_SECONDS
@@ -48,7 +47,6 @@ impl SeriesSteps {
     }
 
     /// Adds up the points of all nodes. Returns the start of each step, with its sum if any node has a point for it.
-    #[must_use]
     pub fn sum(&self, readings: &[NodeUsage]) -> Vec<(Timestamp, Option<UsagePoint>)> {
         let mut sums: BTreeMap<Timestamp, UsagePoint> = BTreeMap::new();
         for point in readings.iter().flat_map(|reading| &reading.series) {
@@ -140,13 +138,11 @@ pub struct RequestCounts {
 
 impl RequestCounts {
     /// Counts the requests to which tasks have responded.
-    #[must_use]
     pub fn answered(traffic: &RouteTraffic) -> Self {
         Self { requests: traffic.requests(), errors: traffic.statuses[4], times: traffic.times }
     }
 
     /// Counts the server errors among the responses that the reverse proxy has generated itself.
-    #[must_use]
     pub const fn unanswered(traffic: &RouteTraffic) -> Self {
         Self { requests: traffic.statuses[4], errors: traffic.statuses[4], times: [0; 8] }
     }
@@ -162,7 +158,6 @@ impl RequestCounts {
 
     /// Estimates the latency that `percent` percent of the requests did not exceed; `None` if no task has responded. The
     /// estimate lies in the right bucket of the histogram, and is interpolated within it.
-    #[must_use]
     pub fn latency_percentile(&self, percent: u64) -> Option<Duration> {
         // Ranks are in hundredths of a request, so that small counts are not rounded.
         let counts = self.times.map(|count| count.saturating_mul(100));
@@ -206,7 +201,6 @@ fn scale(number: u64, Fraction { numerator, denominator }: Fraction) -> u64 {
 
 impl UsageQuery {
     /// Returns the time of the oldest reading that this query's series may need: the last one before its first step.
-    #[must_use]
     pub fn series_start(&self) -> Timestamp {
         let margin = MAX_READING_INTERVAL.as_secs() * NANOS_PER_SECOND;
         Timestamp(self.since.unwrap_or_default().0.saturating_sub(margin))
@@ -214,7 +208,6 @@ impl UsageQuery {
 
     /// Averages a node's readings, given in time order, over the steps of this query. A step has a point if the readings
     /// cover any part of it.
-    #[must_use]
     pub fn series(&self, readings: impl Iterator<Item = NodeUsage>) -> Vec<UsagePoint> {
         let start = self.since.unwrap_or_default().0;
         let step = self.step.as_secs().max(SHORTEST_STEP_SECONDS).saturating_mul(NANOS_PER_SECOND);

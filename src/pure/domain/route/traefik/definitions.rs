@@ -146,9 +146,6 @@ impl<'a> TraefikDefinitionsByName<'a> {
     /// Looks up a Traefik router, pool or middleware by name. The namespace (usually the stack) of the referring service
     /// is searched first, then the definitions that admins wrote in other namespaces. Among those, a definition that is
     /// shared with all stacks takes precedence, and then one from before Traefik names were isolated per stack.
-    ///
-    /// # Errors
-    /// Fails if the definition is in conflict, or if the name is ambiguous.
     fn find(
         &self,
         name: &str,

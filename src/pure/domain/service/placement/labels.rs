@@ -56,15 +56,11 @@ pub struct PlacementLabels {
 
 impl PlacementStrategy {
     /// The cluster's default strategy, for services that set none.
-    #[must_use]
     pub fn of_cluster(spec: &ClusterSpec) -> Self {
         Self::read(&spec.labels).ok().flatten().unwrap_or_default()
     }
 
     /// Validates the cluster's placement labels.
-    ///
-    /// # Errors
-    /// Returns the invalid label.
     pub fn check_cluster(spec: &ClusterSpec) -> Result<(), String> {
         match spec.labels.get(REBALANCE).map(String::as_str) {
             None | Some("true" | "false") => Self::read(&spec.labels).map(|_| ()),
@@ -75,9 +71,6 @@ impl PlacementStrategy {
     }
 
     /// Reads the scheduling strategy (`spread` or `pack`) from the labels of a service or of the cluster.
-    ///
-    /// # Errors
-    /// Fails if the label's value is unknown.
     pub fn read(labels: &Labels) -> Result<Option<Self>, String> {
         match labels.get(PLACEMENT).map(String::as_str) {
             None => Ok(None),
@@ -91,22 +84,17 @@ impl PlacementStrategy {
 }
 
 /// The priority of a service with these labels.
-#[must_use]
 pub fn priority_of(labels: &Labels) -> i32 {
     labels.get(PRIORITY).and_then(|it| it.parse().ok()).unwrap_or_default()
 }
 
 impl PlacementLabels {
     /// Whether the labels limit the number of tasks in a topology domain, such as a zone.
-    #[must_use]
     pub const fn limits_spread(&self) -> bool {
         self.skew.is_some() || !self.spread.is_empty()
     }
 
     /// Reads the labels of a service.
-    ///
-    /// # Errors
-    /// Returns the first invalid label, with advice.
     pub fn of(spec: &ServiceSpec) -> Result<Self, String> {
         let labels = &spec.labels;
         let below = |name: &&String| name.starts_with(PLACEMENT);
@@ -196,7 +184,6 @@ impl NodeSpec {
         words(self.labels.get(TAINT).map(String::as_str).unwrap_or_default())
     }
 
-    /// Adds and removes taints.
     pub fn change_taints(&mut self, add: &[String], remove: &[String]) {
         let mut all: BTreeSet<&str> = self.taints().collect();
         all.extend(add.iter().map(String::as_str));
@@ -210,7 +197,6 @@ impl NodeSpec {
     }
 
     /// Whether tasks of a service tolerate the node's taints.
-    #[must_use]
     pub fn is_tolerated_by(&self, spec: &ServiceSpec) -> bool {
         let tolerated = || words(spec.labels.get(TOLERATE).map(String::as_str).unwrap_or_default());
         self.taints().all(|taint| tolerated().any(|it| it == taint))

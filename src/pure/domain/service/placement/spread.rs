@@ -35,9 +35,6 @@ pub enum SpreadLimit {
 
 impl SpreadConstraint {
     /// Reads the spread constraints from a service's labels.
-    ///
-    /// # Errors
-    /// Fails if a constraint is invalid, or the service has one task on each node.
     pub fn all_of(spec: &ServiceSpec) -> Result<Vec<Self>, String> {
         let Some(text) = spec.labels.get(SPREAD) else { return Ok(Vec::new()) };
         if spec.mode.is_per_node() {
@@ -54,7 +51,6 @@ impl SpreadConstraint {
     }
 
     /// Whether a node is ineligible because it lacks the label over whose values the skew is measured.
-    #[must_use]
     pub fn excludes(&self, node: &Node) -> bool {
         matches!(self.limit, SpreadLimit::MaxSkew(_)) && label_value(node, &self.key) == Some("")
     }
@@ -103,7 +99,6 @@ pub fn preferred_keys(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
 
 /// Returns the keys over whose values a service's tasks are spread, from the outermost level inwards: those of its spread
 /// preferences, then the other keys of its spread constraints, with the host name last.
-#[must_use]
 pub fn levels(spec: &ServiceSpec, constraints: &[SpreadConstraint]) -> Vec<String> {
     let mut keys: Vec<String> = preferred_keys(spec).map(str::to_owned).collect();
     for constraint in constraints {

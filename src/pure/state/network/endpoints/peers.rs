@@ -16,7 +16,6 @@ use crate::{State, Table, View};
 
 impl State {
     /// Whether containers that mount the engine's socket get the API of their node.
-    #[must_use]
     pub fn mounts_node_socket(&self) -> bool {
         self.cluster.as_ref().is_some_and(|it| it.spec.mounts_node_socket())
     }

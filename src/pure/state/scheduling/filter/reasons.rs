@@ -107,7 +107,6 @@ pub enum NodeRejectionReason<'a> {
 
 impl NodeRejectionCategory {
     /// Returns Docker's message for `count` nodes that the scheduler rejected for a reason of this category.
-    #[must_use]
     pub fn text(self, count: u32) -> String {
         let nodes = if count == 1 { "1 node".to_owned() } else { format!("{count} nodes") };
         match self {

@@ -23,14 +23,12 @@ pub struct ServiceCapacity {
 
 impl ServiceCapacity {
     /// The capacity for tasks of a service's current spec, regardless of its replica count.
-    #[must_use]
     pub fn of(state: &State, service: &Service) -> Self {
         let spec = state.current_spec(service);
         spec.map_or_else(Self::default, |spec| Self::for_spec(state, service.id, spec, u64::MAX))
     }
 
     /// A warning if a spec asks for more replicas than the nodes have capacity for.
-    #[must_use]
     pub fn capacity_warning(
         state: &State,
         service: ServiceId,
@@ -96,7 +94,6 @@ pub struct CapacityEstimator<'a> {
 
 impl<'a> CapacityEstimator<'a> {
     /// Creates a capacity estimator for a service; `None` if the service has no spec.
-    #[must_use]
     pub fn new(state: &'a State, service: &'a Service) -> Option<Self> {
         state.current_spec(service).map(|spec| Self::for_spec(state, service.id, spec))
     }
@@ -117,7 +114,6 @@ impl<'a> CapacityEstimator<'a> {
     }
 
     /// The number of the service's live tasks on a node, without computing its capacity.
-    #[must_use]
     pub fn own(&self, node: NodeId) -> u64 {
         self.own.get(&node).map_or(0, |found| found.own)
     }

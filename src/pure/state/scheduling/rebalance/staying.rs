@@ -110,7 +110,6 @@ impl TaskDistribution<'_> {
 
 impl State {
     /// The tasks that stay after [`Self::rebalancing_moves`] although another node is less loaded, with the reasons.
-    #[must_use]
     pub fn tasks_staying_after_rebalance(&self) -> Vec<UnmovedTasks> {
         let RebalancePlan { distributions, loads, .. } = self.plan_rebalance();
         let pinned = self.services.values().filter_map(|service| {

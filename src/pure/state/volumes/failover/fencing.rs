@@ -22,7 +22,6 @@ pub(super) struct WriterFencing {
 impl<'a> FailoverGroup<'a> {
     /// The longest time for which the group's node could go on writing after it was found to be down, in seconds and rounded
     /// up; `None` if nothing limits it.
-    #[must_use]
     pub fn fencing_seconds(&self) -> Option<u64> {
         self.check_services().ok()?;
         let standby = self.standby().map(|it| it.node).unwrap_or_default();

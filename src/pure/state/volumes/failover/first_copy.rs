@@ -15,7 +15,6 @@ const MAX_INITIALIZATION: Duration = Duration::from_secs(600);
 
 impl FailoverGroup<'_> {
     /// Whether the volumes have no standby copies yet, because their first writers may still be creating their files.
-    #[must_use]
     pub fn is_initializing(&self, now: Timestamp) -> bool {
         let Some(policy) = self.policy().filter(|_| self.copied().is_none()) else { return false };
         let is_new = |claim: &VolumeClaim| {

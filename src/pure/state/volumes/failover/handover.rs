@@ -34,7 +34,6 @@ pub enum HandoverCause {
 
 impl HandoverCause {
     /// Whether the standby copies may still be updated from the node.
-    #[must_use]
     pub const fn allows_updates(self) -> bool {
         match self {
             Self::Fault(fault) => fault.has_all_writes(),
@@ -45,7 +44,6 @@ impl HandoverCause {
 
 impl FailoverGroup<'_> {
     /// Why the volumes are to leave their node although it is up.
-    #[must_use]
     pub fn handover_cause(&self) -> Option<HandoverCause> {
         let source = self.state.node(self.node).filter(|it| down_since(it).is_none())?;
         let faults = self.copies().iter().filter_map(|it| self.state.data().fault(it));
@@ -74,7 +72,6 @@ impl FailoverGroup<'_> {
     }
 
     /// Identifies the stop of the writers for a handover, which the next update then records with the standby copies.
-    #[must_use]
     pub fn handover_stop(&self) -> Option<Timestamp> {
         self.handover_cause().and_then(|_| self.writers_stop())
     }
@@ -127,7 +124,6 @@ impl FailoverGroup<'_> {
 impl State {
     /// Whether a manager whose host is shutting down should keep its vote a little longer. Without a leader, a writer that
     /// depends on this host for its lease would be paused, and one that has just been handed over would not start.
-    #[must_use]
     pub fn is_needed_for_failover(&self, node: NodeId) -> bool {
         let Some(own) = self.node(node) else { return false };
         let is_standby = |source: &Node| {

@@ -7,7 +7,6 @@ use crate::State;
 
 impl State {
     /// Whether a node is a manager without which too few others respond and store entries.
-    #[must_use]
     pub fn is_needed_to_commit(&self, node: &Node) -> bool {
         let others = self.voters().filter(|it| it.id != node.id && it.counts_for_quorum());
         let storing = others.filter(|it| it.volume_faults().is_none_or(|it| it.raft_log.is_none()));
@@ -17,9 +16,6 @@ impl State {
 
 impl FailoverGroup<'_> {
     /// Plans the failover, and checks what only the loss of the node would bring about.
-    ///
-    /// # Errors
-    /// Returns the reason why the volumes would not fail over if their host were lost now.
     pub fn readiness(&self, now: Timestamp) -> Result<FailoverPlan, FailoverObstacle> {
         let plan = self.plan(now)?;
         if let Some(obstacle) = self.standby_disk_fault(plan.to) {

@@ -65,9 +65,6 @@ impl<'a> FailoverGroup<'a> {
     }
 
     /// Checks that a node can keep standby copies of the group's volumes, and could run their services.
-    ///
-    /// # Errors
-    /// Returns the reason why it cannot.
     pub fn check_standby_node(&self, node: &Node) -> Result<(), String> {
         let data = self.state.data();
         let host = node.title();

@@ -34,9 +34,6 @@ pub(super) struct BuildContextFiles<'a> {
 
 impl<'a> BuildContextFiles<'a> {
     /// Reads the Dockerfile and the `.dockerignore` file of a build.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be read, or the build needs something that builds in the cluster do not offer.
     pub(super) fn of(spec: &'a BuildSpec, builder: BuilderKind) -> anyhow::Result<Self> {
         let BuildContext::Directory(directory) = &spec.context else {
             bail!("the context of a build in the cluster must be a directory of the repository");

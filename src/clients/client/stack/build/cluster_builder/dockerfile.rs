@@ -1,9 +1,6 @@
 //! Refuses Dockerfiles that make the engine download a URL, which it does from the network of its host.
 
 /// Splits a Dockerfile into its instructions, and checks that no `ADD` can have a URL as its source.
-///
-/// # Errors
-/// Names the line of the instruction.
 pub(super) fn instructions(dockerfile: &str) -> Result<Vec<String>, String> {
     let lines = dockerfile.trim_start_matches('\u{feff}').split('\n');
     // The engine ignores only these characters after the backslash that continues a line.
