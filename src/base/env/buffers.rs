@@ -3,9 +3,10 @@
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 /// A pool of reusable buffers. Clones share the pool.
 #[derive(Clone)]
@@ -40,7 +41,7 @@ impl BufferPool {
 
     /// Takes a buffer of the given length from the pool. The buffer may still contain the data of its previous user.
     pub fn take(&self, length: usize) -> PooledBuffer {
-        let spare = self.spare.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let spare = self.spare.lock().pop();
         let mut bytes = spare.unwrap_or_default();
         bytes.resize(length, 0);
         PooledBuffer { bytes, pool: self.clone() }
@@ -61,7 +62,7 @@ impl PooledBuffer {
 
 impl Drop for PooledBuffer {
     fn drop(&mut self) {
-        let mut spare = self.pool.spare.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut spare = self.pool.spare.lock();
         if spare.len() < self.pool.capacity {
             spare.push(std::mem::take(&mut self.bytes));
         }
@@ -104,6 +105,6 @@ mod tests {
         let (one, two) = (pool.take(3), pool.take(9));
         assert_eq!((one.len(), two.len()), (3, 9));
         drop((one, two, part));
-        assert_eq!(pool.spare.lock().unwrap().len(), 1, "a pool keeps no more than its limit");
+        assert_eq!(pool.spare.lock().len(), 1, "a pool keeps no more than its limit");
     }
 }

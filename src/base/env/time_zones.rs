@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_domain::Timestamp;
 use swarm_domain::service::time_zone::{TimeZoneDatabase, TimeZoneName, UtcOffsets};
 
@@ -27,7 +28,7 @@ pub struct HostTimeZones(Arc<Mutex<TimeZoneDatabase>>);
 impl HostTimeZones {
     /// Returns the time zone rules that are currently loaded.
     pub fn database(&self) -> TimeZoneDatabase {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     /// Reads the rules from the host's files; blocks. A zone whose file is missing or damaged has the built-in rules.
@@ -35,7 +36,7 @@ impl HostTimeZones {
         let directory = std::env::var_os("TZDIR").filter(|it| !it.is_empty());
         let directory = directory.map_or_else(|| DEFAULT_DIRECTORY.into(), PathBuf::from);
         let database = read_database(&directory, now);
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = database;
+        *self.0.lock() = database;
     }
 }
 

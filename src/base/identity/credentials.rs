@@ -4,9 +4,10 @@
 //! autolock, the private key in the file is encrypted.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_domain::cluster::CertificateAuthority;
 use swarm_domain::node::Role;
 use swarm_domain::secret::Sensitive;
@@ -159,12 +160,12 @@ impl CertificateDir {
     /// Sets the key that encrypts the node's private key on disk, and whether later writes store the private key
     /// encrypted or in plain text. Accesses no file.
     pub fn set_encryption_key(&self, key: EncryptionKey, protection: PrivateKeyEncryptionState) {
-        *self.storage() = PrivateKeyStorageSettings { protection, key: Some(key) };
+        *self.storage.lock() = PrivateKeyStorageSettings { protection, key: Some(key) };
     }
 
     /// Discards the encryption key; private keys are written in plain text from now on.
     pub fn clear_encryption_key(&self) {
-        *self.storage() = PrivateKeyStorageSettings::default();
+        *self.storage.lock() = PrivateKeyStorageSettings::default();
     }
 
     /// Sets whether the private key is stored in plain text or encrypted, and durably rewrites the file if that changes.
@@ -174,7 +175,7 @@ impl CertificateDir {
         &self,
         protection: PrivateKeyEncryptionState,
     ) -> Result<(), IdentityError> {
-        let mut storage = self.storage();
+        let mut storage = self.storage.lock();
         let content = files::read(&self.file).map_err(|error| self.error("read", &error))?;
         if let Some(content) = content.filter(|content| protection_of(content) != protection) {
             let credentials = self.parse(&content, storage.key.as_ref())?;
@@ -200,7 +201,7 @@ impl CertificateDir {
 
     /// Reads the credentials; `None` if this machine is not a node.
     pub fn load(&self) -> Result<Option<Credentials>, IdentityError> {
-        let key = self.storage().key.clone();
+        let key = self.storage.lock().key.clone();
         let content = files::read(&self.file).map_err(|error| self.error("read", &error))?;
         content.map(|content| self.parse(&content, key.as_ref())).transpose()
     }
@@ -208,19 +209,13 @@ impl CertificateDir {
     /// Replaces the credentials, durably. Blocks for a disk sync. Fails when the file cannot be written; the old credentials
     /// stay valid then.
     pub fn save(&self, credentials: &Credentials) -> Result<(), IdentityError> {
-        let storage = self.storage();
+        let storage = self.storage.lock();
         self.write(credentials, &storage)
     }
 
     /// Deletes the credentials durably, after which this machine is no longer a node.
     pub fn remove(&self) -> Result<(), IdentityError> {
         files::remove(&self.file).map_err(|error| self.error("written", &error))
-    }
-
-    /// Locks the key storage settings. The lock is held while the file is written, so that a certificate renewal does not
-    /// overlap with encrypting or decrypting the stored key.
-    fn storage(&self) -> MutexGuard<'_, PrivateKeyStorageSettings> {
-        self.storage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn write(

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use instant_acme::{
     Account, AccountBuilder, AccountCredentials, BodyWrapper, BytesResponse, CertificateIdentifier,
     Error, HttpClient,
 };
+use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::Value;
@@ -41,7 +42,7 @@ impl AcmeHttpClient {
     }
 
     fn replace_last(&self, response: Option<Response<Bytes>>) -> Option<Response<Bytes>> {
-        std::mem::replace(&mut self.last.lock().unwrap_or_else(PoisonError::into_inner), response)
+        std::mem::replace(&mut self.last.lock(), response)
     }
 
     /// Fetches a resource from the ACME server with an account that uses this HTTP client. Returns it with the URL of its

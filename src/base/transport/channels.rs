@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_identity::{Certificate, Identity, IdentityError, NodeIdentity, TlsIdentityHandle};
 use swarm_wire::node::RootCertificateRequest;
@@ -85,7 +86,7 @@ impl ManagerAddressOverride {
 impl Drop for ManagerAddressOverride {
     fn drop(&mut self) {
         let overrides = &self.channels.pool.overrides;
-        overrides.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.known);
+        overrides.lock().remove(&self.known);
         // Open connections lead to the alternative address, which may belong to another host by
         // now.
         self.channels.forget(self.known);
@@ -128,7 +129,7 @@ impl ManagerChannelPool {
 
     /// Dials `real` instead of a manager's known address, until the returned override is dropped.
     pub fn override_address(&self, known: SocketAddr, real: SocketAddr) -> ManagerAddressOverride {
-        let mut overrides = self.pool.overrides.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut overrides = self.pool.overrides.lock();
         overrides.insert(known, real);
         ManagerAddressOverride { known, real, channels: self.clone() }
     }
@@ -201,7 +202,7 @@ impl ManagerChannelPool {
 
     /// Drops the channels to an address, such as a removed manager's. Running calls continue.
     pub fn forget(&self, addr: SocketAddr) {
-        let mut entries = self.pool.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.pool.entries.lock();
         entries.retain(|(known, _), _| *known != addr);
     }
 
@@ -237,7 +238,7 @@ impl ManagerChannelPool {
         class: TrafficClass,
         f: impl FnOnce(&mut PooledChannel) -> T,
     ) -> T {
-        let mut entries = self.pool.entries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.pool.entries.lock();
         let entry = entries.entry((addr, class)).or_insert_with(|| {
             let ChannelPoolState { env, scope, overrides, .. } = &*self.pool;
             let dialer = Dialer::new(addr, class, overrides.clone(), env.clone(), scope.clone());

@@ -3,12 +3,13 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
+use parking_lot::Mutex;
 use swarm_env::{AsyncTaskScope, Env, ExponentialBackoff};
 use swarm_identity::{ClientTls, explain_handshake_error, manager_name};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -73,7 +74,7 @@ impl Dialer {
 
     /// The address to dial: an alternative one, if the manager has moved.
     fn target_address(&self) -> SocketAddr {
-        let overrides = self.overrides.lock().unwrap_or_else(PoisonError::into_inner);
+        let overrides = self.overrides.lock();
         overrides.get(&self.addr).copied().unwrap_or(self.addr)
     }
 
@@ -83,11 +84,11 @@ impl Dialer {
 
     /// Why the last attempt or connection failed, if known.
     pub(super) fn last_error(&self) -> Option<String> {
-        self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last_error.lock().clone()
     }
 
     fn set_last_error(&self, text: Option<String>) {
-        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = text;
+        *self.last_error.lock() = text;
     }
 
     /// Connects to the manager with this node's TLS settings.

@@ -3,8 +3,9 @@
 //! only idle connections.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 /// A limit on the number of open connections, in total and per key (such as an IP address). Each connection holds one
@@ -120,7 +121,7 @@ impl<K: Ord + Copy> ConnectionSlotTable<K> {
 fn lock<K: Ord + Copy>(
     taken: &Mutex<ConnectionSlotTable<K>>,
 ) -> MutexGuard<'_, ConnectionSlotTable<K>> {
-    taken.lock().unwrap_or_else(PoisonError::into_inner)
+    taken.lock()
 }
 
 #[cfg(test)]

@@ -12,11 +12,12 @@ mod roots;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use swarm_domain::cluster::{AddressPool, ClusterSpec};
 use swarm_domain::node::Role;
 use swarm_domain::secret::Sensitive;
@@ -90,10 +91,10 @@ impl ClusterMembershipLookup for TestDirectory {
         peer: NodeIdentity,
         requirement: RpcCallerRequirement,
     ) -> MembershipStatus {
-        if self.removed.lock().unwrap().contains(&peer.node) {
+        if self.removed.lock().contains(&peer.node) {
             MembershipStatus::Removed
         } else if requirement.role() == Some(Role::Manager)
-            && self.demoted.lock().unwrap().contains(&peer.node)
+            && self.demoted.lock().contains(&peer.node)
         {
             MembershipStatus::Demoted
         } else {
@@ -114,7 +115,7 @@ struct TestManager {
 
 impl TestManager {
     fn sign(&self, request: authority::SigningRequest, identity: NodeIdentity) -> IssueReply {
-        let cluster = self.cluster.lock().unwrap().clone();
+        let cluster = self.cluster.lock().clone();
         let skew = self.skew.load(Ordering::SeqCst) * 1_000_000_000;
         let now = Timestamp(self.env.clock.now().0.saturating_add_signed(skew));
         let pem = authority::sign(&cluster.authority, request, identity, now, 90 * DAY).unwrap();
@@ -133,7 +134,7 @@ impl CertificateAuthority for TestManager {
         &self,
         _: Request<RootCertificateRequest>,
     ) -> Result<Response<RootCertificateReply>, Status> {
-        let root_pem = self.cluster.lock().unwrap().authority.root_pem.clone();
+        let root_pem = self.cluster.lock().authority.root_pem.clone();
         Ok(Response::new(RootCertificateReply { root_pem }))
     }
 
@@ -144,7 +145,7 @@ impl CertificateAuthority for TestManager {
         let identity = if request.token.is_empty() {
             known?
         } else {
-            let cluster = self.cluster.lock().unwrap().clone();
+            let cluster = self.cluster.lock().clone();
             let role = token::verify(&cluster, &request.token)
                 .map_err(|error| Status::permission_denied(error.to_string()))?;
             NodeIdentity { cluster: cluster.id, node: csr.node_id(), role }
@@ -262,11 +263,11 @@ impl Harness {
     }
 
     fn credentials(&self, of: NodeIdentity) -> Credentials {
-        credentials(&self.cluster.lock().unwrap(), of, self.env.clock.now())
+        credentials(&self.cluster.lock(), of, self.env.clock.now())
     }
 
     fn member(&self, number: u8, role: Role) -> NodeIdentity {
-        NodeIdentity { cluster: self.cluster.lock().unwrap().id, node: node(number), role }
+        NodeIdentity { cluster: self.cluster.lock().id, node: node(number), role }
     }
 
     fn identity(&self, number: u8, role: Role) -> TlsIdentityHandle {
@@ -287,7 +288,7 @@ impl Harness {
     }
 
     fn token(&self, role: Role) -> String {
-        token::make(&self.cluster.lock().unwrap(), role).unwrap()
+        token::make(&self.cluster.lock(), role).unwrap()
     }
 }
 

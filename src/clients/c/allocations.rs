@@ -5,8 +5,8 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::ffi::{c_char, c_int};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_client::Error;
 
 static ALLOCATIONS: Mutex<BTreeMap<usize, FfiAllocationArena>> = Mutex::new(BTreeMap::new());
@@ -21,7 +21,7 @@ pub(super) struct FfiAllocationArena(Vec<Box<dyn Any>>);
 unsafe impl Send for FfiAllocationArena {}
 
 fn allocations() -> MutexGuard<'static, BTreeMap<usize, FfiAllocationArena>> {
-    ALLOCATIONS.lock().unwrap_or_else(PoisonError::into_inner)
+    ALLOCATIONS.lock()
 }
 
 impl FfiAllocationArena {

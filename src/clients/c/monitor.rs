@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{CString, c_void};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_api_types::map::ClusterOverviewUpdate;
 use swarm_client::{Client, Error, os};
 use tokio::sync::mpsc;
@@ -43,7 +44,7 @@ struct EventMonitor {
 }
 
 fn lock<T>(all: &'static Mutex<T>) -> MutexGuard<'static, T> {
-    all.lock().unwrap_or_else(PoisonError::into_inner)
+    all.lock()
 }
 
 /// Sets the C callback for a stack's events; `None` removes the callback.

@@ -4,10 +4,11 @@
 use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
+use std::sync::{OnceLock, mpsc};
 use std::thread;
 
 use nix::sys::signal::SigSet;
+use parking_lot::Mutex;
 use swarm_client::{Client, Error};
 use tokio::runtime::{Builder, Handle};
 
@@ -53,13 +54,13 @@ pub(super) fn connect(address: Option<&str>) -> Result<(), Error> {
     let client = address.map_or_else(Client::from_env, Client::at)?;
     let asked = client.clone();
     run(async move { asked.check().await })?;
-    *CLIENT.lock().unwrap_or_else(PoisonError::into_inner) = Some(client);
+    *CLIENT.lock() = Some(client);
     Ok(())
 }
 
 /// Returns the daemon API client that the C API's functions share.
 pub(super) fn client() -> Result<Client, Error> {
-    let mut known = CLIENT.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = CLIENT.lock();
     if let Some(client) = &*known {
         return Ok(client.clone());
     }

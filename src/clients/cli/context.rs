@@ -312,8 +312,9 @@ fn warn_if_overridden(
 
 #[cfg(test)]
 mod tests {
+    use parking_lot::Mutex;
     use std::io::Write;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use swarm_client::docker_config::DockerConfig;
 
@@ -330,7 +331,7 @@ mod tests {
 
     impl Write for OutputBuffer {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-            self.0.lock().unwrap().extend_from_slice(bytes);
+            self.0.lock().extend_from_slice(bytes);
             Ok(bytes.len())
         }
 
@@ -366,7 +367,7 @@ mod tests {
             if let Err(error) = command.run(&mut out, &self.choice, &self.store) {
                 return format!("{error:#}");
             }
-            String::from_utf8(page.0.lock().unwrap().clone()).unwrap()
+            String::from_utf8(page.0.lock().clone()).unwrap()
         }
 
         fn address(&self, choice: &DaemonSelection) -> String {

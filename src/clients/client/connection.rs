@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::process::{ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use swarm_api_types::membership::OMIT_JOIN_TOKENS;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
@@ -272,7 +273,7 @@ impl ConnectionPool {
 
     /// Returns a connection to the pool if it is expensive to open, and closes it otherwise.
     pub(super) fn release(&self, connection: HttpConnection) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         let is_full =
             matches!(self.address, Address::Ssh(_)) && idle.len() >= MAX_IDLE_SSH_SESSIONS;
         if connection.is_reusable && !is_full {
@@ -282,11 +283,11 @@ impl ConnectionPool {
 
     /// Closes the idle connections, so that the next request opens a new one.
     pub(super) fn close_idle(&self) {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.idle.lock().clear();
     }
 
     fn take_idle(&self) -> Option<HttpConnection> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop()
+        self.idle.lock().pop()
     }
 
     async fn open(&self) -> anyhow::Result<HttpConnection> {

@@ -4,13 +4,14 @@
 //! exec session exists on one manager only.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
 use anyhow::{Context as _, bail};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -134,19 +135,15 @@ impl TlsEndpoint {
     /// Moves the manager that is currently in use to the end of the failover order, so that the next connection tries the
     /// other managers first.
     pub(super) fn skip_current_manager(&self) {
-        let mut selection = self.selection();
+        let mut selection = self.selection.lock();
         let first = (selection.first + 1) % self.managers.len();
         *selection = ManagerFailoverState { first, is_established: false };
-    }
-
-    fn selection(&self) -> MutexGuard<'_, ManagerFailoverState> {
-        self.selection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Connects to the manager that accepted the last connection, or else to the first manager that completes a TLS
     /// handshake. No request has been sent at this point, so failing over is safe for every request.
     pub(super) async fn connect(&self) -> io::Result<TlsStream<TcpStream>> {
-        let ManagerFailoverState { first, is_established } = *self.selection();
+        let ManagerFailoverState { first, is_established } = *self.selection.lock();
         let count = self.managers.len();
         if is_established
             && count > 1
@@ -164,7 +161,7 @@ impl TlsEndpoint {
             }
         });
         let (first, stream) = first_success(attempts.collect()).await?;
-        *self.selection() = ManagerFailoverState { first, is_established: true };
+        *self.selection.lock() = ManagerFailoverState { first, is_established: true };
         Ok(stream)
     }
 

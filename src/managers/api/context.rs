@@ -1,8 +1,9 @@
 //! The context shared by all handlers: the use cases and the API's own state.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use swarm_api_types::accounts::RemoteApiPortStatus;
 use swarm_app::App;
 use swarm_app::accounts::wait_for_remote_api;

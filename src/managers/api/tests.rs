@@ -55,7 +55,7 @@ mod volumes;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -64,6 +64,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde_json::Value;
 use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
 use swarm_domain::cluster::notification::AlertPayload;
@@ -134,12 +135,12 @@ impl MockControl {
 
 impl NodeControl for MockControl {
     fn state(&self) -> LocalNodeInfo {
-        self.state.lock().unwrap().clone()
+        self.state.lock().clone()
     }
 
     fn diagnostics(&self) -> NodeDiagnostics {
         let state = self.state();
-        let mut vitals = self.vitals.lock().unwrap().clone();
+        let mut vitals = self.vitals.lock().clone();
         vitals.local.phase = state.part();
         vitals.local.name = state.hostname;
         vitals.local.error = state.error;
@@ -154,8 +155,8 @@ impl NodeControl for MockControl {
             let kept = request.force_new_cluster.then(ClusterSpec::default);
             let spec = kept.unwrap_or_else(|| request.spec.clone());
             let store = founded(&self.env, spec).await;
-            *self.init.lock().unwrap() = Some(request);
-            *self.state.lock().unwrap() = active();
+            *self.init.lock() = Some(request);
+            *self.state.lock() = active();
             self.stores.send_replace(Some(store));
             Ok(NodeId::from_bytes(id(1)))
         })
@@ -169,8 +170,8 @@ impl NodeControl for MockControl {
             if request.token == "SWMTKN-1-bad" {
                 return Err(NodeControlError::InvalidToken);
             }
-            *self.join.lock().unwrap() = Some(request);
-            *self.state.lock().unwrap() = LocalNodeInfo { is_manager: false, ..active() };
+            *self.join.lock() = Some(request);
+            *self.state.lock() = LocalNodeInfo { is_manager: false, ..active() };
             Ok(())
         })
     }
@@ -185,7 +186,7 @@ impl NodeControl for MockControl {
                     Err(NodeControlError::LastManager)
                 }
                 _ => {
-                    *self.state.lock().unwrap() = LocalNodeInfo::default();
+                    *self.state.lock() = LocalNodeInfo::default();
                     self.stores.send_replace(None);
                     Ok(())
                 }
@@ -258,9 +259,9 @@ impl NodeControl for MockControl {
     fn unlock<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), NodeControlError>> {
         Box::pin(async move {
             if key == "SWMKEY-1-slow" {
-                *self.followed.lock().unwrap() += 1;
+                *self.followed.lock() += 1;
                 self.env.clock.sleep(Duration::from_millis(50)).await;
-                *self.followed.lock().unwrap() += 1;
+                *self.followed.lock() += 1;
             }
             match (self.state().participation, key) {
                 (LocalNodeState::Locked, "SWMKEY-1-good") => Ok(()),
@@ -319,7 +320,7 @@ impl NodeControl for MockControl {
 
     fn apply_autolock(&self) -> BoxFuture<'_, Result<(), NodeControlError>> {
         Box::pin(async move {
-            *self.followed.lock().unwrap() += 1;
+            *self.followed.lock() += 1;
             Ok(())
         })
     }
@@ -377,7 +378,7 @@ pub(super) struct MockSources {
 #[async_trait]
 impl UsageSource for MockSources {
     async fn usage(&self, query: &UsageQuery) -> Vec<NodeUsage> {
-        let mut usage = self.usage.lock().unwrap();
+        let mut usage = self.usage.lock();
         usage.1 = query.clone();
         usage.0.clone()
     }
@@ -390,7 +391,7 @@ impl LogSource for MockSources {
         tasks: Vec<TaskId>,
         options: ServiceLogOptions,
     ) -> Result<mpsc::Receiver<LogItem>, LogError> {
-        let items = self.items.lock().unwrap().clone();
+        let items = self.items.lock().clone();
         let (sender, receiver) = mpsc::channel(64);
         // The log of a task that cannot be read ends with the warning.
         let mut is_readable = true;
@@ -398,9 +399,9 @@ impl LogSource for MockSources {
             is_readable &= item.stream != LogStream::Warning;
             sender.try_send(item).unwrap();
         }
-        self.asked.lock().unwrap().push((tasks, options.clone()));
+        self.asked.lock().push((tasks, options.clone()));
         if options.follow && is_readable {
-            self.open.lock().unwrap().push(sender);
+            self.open.lock().push(sender);
         }
         Ok(receiver)
     }

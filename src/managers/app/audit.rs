@@ -4,10 +4,11 @@
 //! action that does not change the state, such as a shell in a container, is proposed as a separate record.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_domain::access::audit::{AuditEvent, CallingContainer};
 use swarm_env::Instant;
 use swarm_state::{Change, View};
@@ -138,7 +139,7 @@ impl RecentAuditEvents {
         interval: Duration,
         capacity: usize,
     ) -> DeduplicationOutcome {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if known.get(&what).is_some_and(|until| *until > now) {
             return DeduplicationOutcome::Duplicate;
         }

@@ -1,8 +1,9 @@
 //! Dry runs: the use cases run unchanged, with all their checks, but on a private copy of the cluster state.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::cluster_image::{ClusterImage, ClusterImageReference, ImageContent};
 use swarm_domain::{Meta, Position, Revision, Service};
 use swarm_state::{Change, Command, Object, Precondition, State, View, apply};
@@ -20,12 +21,12 @@ pub struct DryRunState {
 
 impl DryRunState {
     pub(super) fn view(&self) -> View {
-        self.view.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.view.lock().clone()
     }
 
     /// Returns what the admission webhooks have answered during the dry run.
     pub(super) fn webhook_results(&self) -> MutexGuard<'_, DryRunWebhookResults> {
-        self.webhook_results.lock().unwrap_or_else(PoisonError::into_inner)
+        self.webhook_results.lock()
     }
 
     /// Applies changes as the Raft state machine would.
@@ -42,7 +43,7 @@ impl DryRunState {
         });
         let freed = freed.collect();
         commit(&mut state, freed)?;
-        *self.view.lock().unwrap_or_else(PoisonError::into_inner) = View::new(state);
+        *self.view.lock() = View::new(state);
         Ok(revision)
     }
 }

@@ -6,9 +6,10 @@
 //! registry lookup has just failed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_domain::NodeId;
 use swarm_env::Instant;
 use swarm_state::State;
@@ -27,13 +28,13 @@ pub struct FailedImageLookups(Arc<Mutex<BTreeMap<String, Instant>>>);
 
 impl FailedImageLookups {
     fn remember(&self, image: &str, now: Instant) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.retain(|_, at| now.since(*at) < FAILED_LOOKUP_TTL);
         known.insert(image.to_owned(), now);
     }
 
     fn has(&self, image: &str, now: Instant) -> bool {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.0.lock();
         known.get(image).is_some_and(|at| now.since(*at) < FAILED_LOOKUP_TTL)
     }
 }

@@ -7,9 +7,10 @@
 //! prepares it (`planner/one_off`), and `api/extensions/one_off` attaches to its container before it starts.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::admission::VolumeHostPathLimit;
 use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::service::one_off::{OneOffCommand, OneOffTemplate};
@@ -36,7 +37,7 @@ pub struct OneOffSessionRegistry(Arc<Mutex<BTreeSet<ServiceId>>>);
 
 impl OneOffSessionRegistry {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<ServiceId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

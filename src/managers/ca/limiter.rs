@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_env::Instant;
 
 /// The time window over which the join attempts of an IP address are counted.
@@ -47,7 +47,7 @@ impl JoinRateLimiter {
     }
 
     fn with<T>(&self, ip: IpAddr, now: Instant, f: impl FnOnce(&mut JoinAttemptWindow) -> T) -> T {
-        let mut windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut windows = self.windows.lock();
         if !windows.contains_key(&ip) && windows.len() >= MAX_ADDRESSES {
             let oldest = windows.iter().min_by_key(|(_, window)| window.since).map(|(ip, _)| *ip);
             if let Some(oldest) = oldest {
@@ -90,7 +90,7 @@ mod tests {
         for number in 0..10_000 {
             limiter.attempt(ip(number), Instant(Duration::from_nanos(number.into())));
         }
-        assert_eq!(limiter.windows.lock().unwrap().len(), MAX_ADDRESSES);
-        assert!(limiter.windows.lock().unwrap().contains_key(&ip(9_999)));
+        assert_eq!(limiter.windows.lock().len(), MAX_ADDRESSES);
+        assert!(limiter.windows.lock().contains_key(&ip(9_999)));
     }
 }

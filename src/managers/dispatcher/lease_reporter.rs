@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::{Format, NodeId, Revision, SessionId};
 use swarm_env::{AsyncTaskScope, Env, Instant, Outcome};
@@ -76,7 +77,7 @@ struct LeaseReporterState {
 impl LeaseReporterState {
     fn table(&self) -> MutexGuard<'_, BTreeMap<NodeId, SessionLease>> {
         // The map is consistent after every operation, so a panic of another lock holder does no harm.
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Drops the sessions that closed long ago, and counts the open ones.

@@ -11,10 +11,11 @@ mod joined_lines;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::task::log_lines::JOINED_LINE_QUEUE_CAPACITY;
 use swarm_domain::{NodeId, SessionId, TaskId};
 use swarm_env::{AsyncTaskScope, Env};
@@ -131,7 +132,7 @@ impl LogBroker {
 
     fn readers(&self) -> MutexGuard<'_, LogReaders> {
         // The map is consistent after every operation, so a panic of another lock holder does no harm.
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readers.lock()
     }
 
     /// Subscribes to the logs of tasks on any node. Unless `follow` is set, the stream ends when all existing output is

@@ -11,11 +11,12 @@ pub use api_clients::ForwardedApiClient;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::node::{Membership, Reachability};
 use swarm_domain::{NodeId, SessionId, TaskId};
 use swarm_env::{AsyncTaskScope, Env, TokenBucket};
@@ -129,7 +130,7 @@ impl NodeTunnels {
 
     fn registry(&self) -> MutexGuard<'_, TunnelRegistry> {
         // The maps are consistent after every operation, so a panic of another lock holder does no harm.
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+        self.registry.lock()
     }
 
     /// Sets the handler for API connections that nodes forward to this manager; only the first call has an effect.

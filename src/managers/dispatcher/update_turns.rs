@@ -4,9 +4,10 @@
 //! them, and agents would leave a busy manager as if it hung. A turn is not a lock, so a blocked session delays no other.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::node::Role;
 use swarm_domain::{NodeId, SessionId};
 use swarm_env::AsyncTaskScope;
@@ -54,7 +55,7 @@ impl UpdateQueue {
     }
 
     fn state(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Adds the calling session, until the result is dropped.

@@ -5,10 +5,11 @@
 //! from the result.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::NodeId;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::usage::{NodeUsage, UsageQuery};
@@ -68,7 +69,7 @@ impl ClusterUsageCollector {
 
     fn pending_queries(&self) -> MutexGuard<'_, PendingUsageQueries> {
         // The map is consistent after every operation, so a panic of another lock holder does no harm.
-        self.pending_queries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending_queries.lock()
     }
 
     /// Passes an agent's usage report to the query that waits for it. This blocks only briefly, since the query does

@@ -1,9 +1,10 @@
 //! The records of the volume operations that this manager runs. Managers read each other's, so a client can follow an operation
 //! through any of them.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::volume::operation::VolumeOperationRecord;
 use swarm_env::Env;
@@ -43,13 +44,9 @@ impl VolumeOperationRegistry {
         Self { env, dial, tunnels, records: Arc::default() }
     }
 
-    fn records(&self) -> MutexGuard<'_, Vec<VolumeOperationRecord>> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Stores the present state of an operation. The record of a running operation is never evicted.
     pub fn put(&self, record: &VolumeOperationRecord) {
-        let mut records = self.records();
+        let mut records = self.records.lock();
         if let Some(index) = records.iter().rposition(|it| it.id == record.id) {
             records.remove(index);
         }
@@ -61,7 +58,7 @@ impl VolumeOperationRegistry {
     }
 
     fn own(&self, volume: &str) -> Vec<VolumeOperationRecord> {
-        self.records().iter().filter(|it| it.volume == volume).cloned().collect()
+        self.records.lock().iter().filter(|it| it.volume == volume).cloned().collect()
     }
 
     /// Returns the operations on a volume of all managers that respond, the newest first.

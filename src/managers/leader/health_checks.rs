@@ -8,9 +8,10 @@ mod probe;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::ServiceId;
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::instance::{
@@ -116,7 +117,7 @@ impl ExternalInstanceHealthChecks {
     ) -> MutexGuard<'_, (BTreeMap<InstanceKey, InstanceHealthCheckState>, BTreeSet<ServiceId>)>
     {
         // The maps are consistent after every operation, so a poisoned lock is harmless.
-        self.inner.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.table.lock()
     }
 
     /// Marks the health checks that are due as running and returns them. Also drops the state of external service

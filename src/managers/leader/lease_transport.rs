@@ -2,10 +2,11 @@
 
 use std::net::SocketAddr;
 use std::num::NonZeroU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use swarm_domain::{Format, NodeId, Revision, SessionId};
 use swarm_env::Env;
 use swarm_raft::Store;
@@ -62,23 +63,19 @@ impl GrpcLeaseTransport {
     pub fn new(dial: DialManager) -> Self {
         Self { dial, requests: Mutex::new(None) }
     }
-
-    fn cached_stream(&self) -> MutexGuard<'_, Option<RequestStream<LeaseRenewalRpcs>>> {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[async_trait]
 impl LeaseTransport for GrpcLeaseTransport {
     async fn renew(&self, addr: SocketAddr, batch: LeaseBatch) -> Result<LeaseReply, LeaseError> {
         let cached_stream =
-            self.cached_stream().take().filter(|cached_stream| cached_stream.calls().addr == addr);
+            self.requests.lock().take().filter(|cached_stream| cached_stream.calls().addr == addr);
         let mut requests = cached_stream.unwrap_or_else(|| {
             let calls = LeaseRenewalRpcs { addr, dial: Arc::clone(&self.dial) };
             RequestStream::new(calls)
         });
         let response = requests.send(batch).await;
-        *self.cached_stream() = Some(requests);
+        *self.requests.lock() = Some(requests);
         response.map_err(|status| LeaseError::Refused(status.message().to_owned()))
     }
 }

@@ -9,10 +9,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::{Format, NodeId, Revision, SessionId};
 use swarm_env::Instant;
@@ -139,20 +140,16 @@ impl LeaseTable {
 
     fn table(&self) -> MutexGuard<'_, Option<TermLeases>> {
         // The map is consistent after every operation, so a poisoned lock is harmless.
-        self.inner.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn heartbeat_interval(&self) -> MutexGuard<'_, Duration> {
-        self.inner.heartbeat_interval.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.table.lock()
     }
 
     pub(super) fn set_heartbeat_interval(&self, interval: Duration) {
-        *self.heartbeat_interval() = interval;
+        *self.inner.heartbeat_interval.lock() = interval;
     }
 
     /// The time for which a renewal shows that a node is connected.
     fn lease(&self) -> Duration {
-        self.inner.lease.max(*self.heartbeat_interval() * 2)
+        self.inner.lease.max(*self.inner.heartbeat_interval.lock() * 2)
     }
 
     pub(super) fn open(&self) {

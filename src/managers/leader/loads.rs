@@ -5,9 +5,10 @@
 //! before it scales a service down.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::usage::{NodeUsage, Usage};
 use swarm_domain::service::autoscale::{Autoscale, ServiceUsage, scale_down_window as low_since};
@@ -57,7 +58,7 @@ impl ServiceLoadTable {
         &self,
     ) -> MutexGuard<'_, (BTreeMap<ServiceId, ServiceLoadEntry>, BTreeSet<ServiceId>)> {
         // The maps are consistent after every operation, so a poisoned lock is harmless.
-        self.inner.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.table.lock()
     }
 
     /// Replaces the stored load of every autoscaled service with new measurements; services without autoscaling are
@@ -97,19 +98,18 @@ impl ServiceLoadTable {
     /// manager's wall clock.
     pub fn record_hosts(&self, readings: &[NodeUsage], now: Timestamp) {
         let by_node = readings.iter().map(|it| (it.node, it)).collect_map();
-        *self.inner.hosts.lock().unwrap_or_else(PoisonError::into_inner) =
-            by_node.iter().map(|(node, it)| (*node, it.host)).collect_map();
-        *self.inner.clock_offsets.lock().unwrap_or_else(PoisonError::into_inner) =
+        *self.inner.hosts.lock() = by_node.iter().map(|(node, it)| (*node, it.host)).collect_map();
+        *self.inner.clock_offsets.lock() =
             by_node.values().map(|it| distance(it.at, now)).collect();
     }
 
     pub(super) fn clock_offsets(&self) -> Vec<Duration> {
-        self.inner.clock_offsets.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.clock_offsets.lock().clone()
     }
 
     /// The latest resource usage of each node's host.
     pub(super) fn hosts(&self) -> BTreeMap<NodeId, Usage> {
-        self.inner.hosts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.hosts.lock().clone()
     }
 
     /// Discards the measured loads of all autoscaled services. Called when this manager is not the leader.

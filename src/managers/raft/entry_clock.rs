@@ -82,10 +82,11 @@ impl LogEntryTimestampClock {
 
 #[cfg(test)]
 mod tests {
+    use parking_lot::Mutex;
     use std::fmt::Debug;
     use std::future::Future;
     use std::pin::Pin;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use swarm_env::Clock;
 
@@ -98,11 +99,11 @@ mod tests {
 
     impl Clock for ManualClock {
         fn now(&self) -> Timestamp {
-            Timestamp(self.seconds.lock().unwrap().0 * 1_000_000_000)
+            Timestamp(self.seconds.lock().0 * 1_000_000_000)
         }
 
         fn instant(&self) -> Instant {
-            Instant(Duration::from_secs(self.seconds.lock().unwrap().1))
+            Instant(Duration::from_secs(self.seconds.lock().1))
         }
 
         fn sleep(&self, _: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
@@ -116,7 +117,7 @@ mod tests {
         let env = Env { clock: Arc::clone(&dials) as Arc<dyn Clock>, ..Env::system() };
         let mut stamps = LogEntryTimestampClock::default();
         let mut seconds = |wall, monotonic, term, applied: u64| {
-            *dials.seconds.lock().unwrap() = (wall, monotonic);
+            *dials.seconds.lock() = (wall, monotonic);
             let applied = Timestamp(applied * 1_000_000_000);
             stamps.enter_term(&env, term, || State::restore(Default::default(), applied, []));
             stamps.stamp(&env, applied).0 / 1_000_000_000
@@ -137,7 +138,7 @@ mod tests {
         let mut stamps = LogEntryTimestampClock::default();
         let mut applied = Timestamp(0);
         let mut seconds = |wall, monotonic| {
-            *dials.seconds.lock().unwrap() = (wall, monotonic);
+            *dials.seconds.lock() = (wall, monotonic);
             stamps.enter_term(&env, 1, State::default);
             applied = stamps.stamp(&env, applied);
             (applied.0 / 1_000_000_000, stamps.is_alarmed)

@@ -8,8 +8,9 @@ mod recorder;
 mod sent_positions;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::{NodeId, Position};
 use tokio::sync::{Notify, watch};
 
@@ -43,7 +44,7 @@ pub struct FreshnessMonitor {
 
 impl FreshnessMonitor {
     fn sent(&self) -> MutexGuard<'_, Option<SentPositions>> {
-        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sent.lock()
     }
 
     pub fn get(&self) -> StateFreshness {

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use parking_lot::Mutex;
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::{NodeId, RaftId};
 use swarm_env::crypto::EncryptionKey;
@@ -193,7 +194,7 @@ impl RaftMemberHandle {
     /// The status of this member, for health reports.
     pub fn health(&self) -> RaftMemberHealth {
         let LocalMember { inbound, stalls, log, .. } = &*self.member;
-        let log = log.lock().unwrap_or_else(PoisonError::into_inner);
+        let log = log.lock();
         RaftMemberHealth {
             progress: self.progress(),
             log_bytes: log.as_ref().map_or(0, |(log, _)| log.bytes()),
@@ -353,7 +354,7 @@ impl RaftMemberHandle {
         if !scope.shutdown(STOP_TIMEOUT).await {
             tracing::warn!("an async task of raft did not stop in time");
         }
-        let log = log.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let log = log.lock().take();
         if let Some((log, closed)) = log {
             drop(log);
             if env.clock.timeout(STOP_TIMEOUT, closed).await.is_err() {
@@ -426,7 +427,7 @@ impl RaftMemberHandle {
         let LocalMember { raft, scope, log, .. } = &*self.member;
         raft.shutdown().await.unwrap();
         scope.shutdown(STOP_TIMEOUT).await;
-        let (log, closed) = log.lock().unwrap().take().unwrap();
+        let (log, closed) = log.lock().take().unwrap();
         drop(log);
         closed.await.unwrap();
     }

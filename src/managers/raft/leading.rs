@@ -42,8 +42,8 @@ async fn run_in_each_term<F: Future<Output = ()>>(
 
 #[cfg(test)]
 mod tests {
+    use parking_lot::Mutex;
     use std::pin::pin;
-    use std::sync::Mutex;
 
     use futures::FutureExt as _;
 
@@ -59,7 +59,7 @@ mod tests {
 
     impl Drop for Running<'_> {
         fn drop(&mut self) {
-            self.1.lock().unwrap().push(format!("cancel {}", self.0));
+            self.1.lock().push(format!("cancel {}", self.0));
         }
     }
 
@@ -68,14 +68,14 @@ mod tests {
         let (sender, receiver) = watch::channel(leadership(1, false));
         let events = &Mutex::new(Vec::new());
         let mut runner = pin!(run_in_each_term(receiver, |term| async move {
-            events.lock().unwrap().push(format!("start {term}"));
+            events.lock().push(format!("start {term}"));
             let _running = Running(term, events);
             std::future::pending::<()>().await;
         }));
         let mut events_after = |term, is_self| {
             sender.send_replace(leadership(term, is_self));
             assert_eq!(runner.as_mut().now_or_never(), None);
-            std::mem::take(&mut *events.lock().unwrap()).join(", ")
+            std::mem::take(&mut *events.lock()).join(", ")
         };
         assert_eq!(events_after(1, false), "");
         assert_eq!(events_after(2, true), "start 2");
@@ -85,19 +85,19 @@ mod tests {
         assert_eq!(events_after(4, true), "cancel 2, start 4");
         drop(sender);
         assert_eq!(runner.now_or_never(), Some(()));
-        assert_eq!(*events.lock().unwrap(), ["cancel 4"]);
+        assert_eq!(*events.lock(), ["cancel 4"]);
     }
 
     #[test]
     fn a_duty_that_returns_waits_for_the_next_term() {
         let (sender, receiver) = watch::channel(leadership(1, true));
         let terms = &Mutex::new(Vec::new());
-        let record = |term| async move { terms.lock().unwrap().push(term) };
+        let record = |term| async move { terms.lock().push(term) };
         let mut runner = pin!(run_in_each_term(receiver, record));
         for term in [1, 1, 3] {
             sender.send_replace(leadership(term, true));
             assert_eq!(runner.as_mut().now_or_never(), None);
         }
-        assert_eq!(*terms.lock().unwrap(), [1, 3]);
+        assert_eq!(*terms.lock(), [1, 3]);
     }
 }

@@ -9,11 +9,12 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
+use parking_lot::{Mutex, MutexGuard};
 use swarm_env::disk::RaftLogStorageBackend;
 use swarm_env::writer_thread::{WriterClosed, WriterThread};
 use swarm_env::{AsyncTaskScope, Env};
@@ -193,7 +194,7 @@ impl RaftLog {
 
 impl SharedRaftLog {
     fn memory(&self) -> MutexGuard<'_, RaftLogCache> {
-        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+        self.memory.lock()
     }
 
     /// Records that entries up to an index are durable, so that they may be evicted from the cache.

@@ -5,13 +5,14 @@
 //! `swarm_state::apply` defines the effect of each command.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::Mutex;
 use swarm_domain::{Format, Timestamp};
 use swarm_env::{AsyncTaskScope, Env, Failpoint, InjectedBug};
 use swarm_state::{CommandSequence, Event, EventKind, Object, State, View};
@@ -113,32 +114,28 @@ impl StateMachine {
     }
 
     pub(super) fn take_event_backlog(&self) -> Option<EventBacklog> {
-        self.inner.backlog.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.inner.backlog.lock().take()
     }
 
     /// Returns the leader-assigned timestamp of the last applied Raft log entry that contained state machine commands.
     pub(super) fn clock(&self) -> Timestamp {
-        self.applied().state.clock
+        self.inner.applied.lock().state.clock
     }
 
     /// Returns the data format version that the cluster currently uses.
     pub(super) fn format(&self) -> Format {
-        self.applied().state.format()
+        self.inner.applied.lock().state.format()
     }
 
     /// Whether the state is that of a cluster whose format is too old to be written.
     pub(super) fn has_outdated_format(&self) -> bool {
-        let applied = self.applied();
+        let applied = self.inner.applied.lock();
         applied.state.cluster.as_ref().is_some_and(|it| it.format.check_supported().is_err())
     }
 
     /// Returns the ID of the last Raft log entry that was applied to the state machine.
     pub(super) fn last(&self) -> Option<LogId> {
-        self.applied().last
-    }
-
-    fn applied(&self) -> MutexGuard<'_, AppliedState> {
-        self.inner.applied.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.applied.lock().last
     }
 
     /// Applies consecutive entries, and publishes the state after the last one.
@@ -149,7 +146,8 @@ impl StateMachine {
             entries.iter_mut().for_each(|entry| set_time(entry, env.clock.now()));
         }
         // Readers of the applied state must not wait for a large entry. Only one writer runs at a time.
-        let AppliedState { mut state, mut last, mut membership } = self.applied().clone();
+        let AppliedState { mut state, mut last, mut membership } =
+            self.inner.applied.lock().clone();
         let mut sequence = CommandSequence::new(&mut state);
         let apply = |entry| {
             let id = Entry::log_id(entry);
@@ -172,7 +170,7 @@ impl StateMachine {
         };
         let (outcomes, events) = entries.iter().map(apply).unzip();
         state.position = last.as_ref().map_or(state.position, position);
-        *self.applied() = AppliedState { state: state.clone(), last, membership };
+        *self.inner.applied.lock() = AppliedState { state: state.clone(), last, membership };
         self.publish(View::new(state), events);
         env.metrics.raft_apply.observe(env.clock.instant().since(began));
         outcomes
@@ -217,7 +215,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let applied = self.applied().clone();
+        let applied = self.inner.applied.lock().clone();
         let meta = SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership };
         let (state, head) = (applied.state, meta.clone());
         let content = self
@@ -237,7 +235,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let applied = self.applied();
+        let applied = self.inner.applied.lock();
         Ok((applied.last, applied.membership.clone()))
     }
 
@@ -261,12 +259,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if group.is_empty() {
                 return Ok(());
             }
-            let outcomes = if changes > MAX_INLINE_CHANGES && self.applied().state.is_large() {
-                let machine = self.clone();
-                self.blocking(move || Ok(machine.apply_entries(group))).await?
-            } else {
-                self.apply_entries(group)
-            };
+            let outcomes =
+                if changes > MAX_INLINE_CHANGES && self.inner.applied.lock().state.is_large() {
+                    let machine = self.clone();
+                    self.blocking(move || Ok(machine.apply_entries(group))).await?
+                } else {
+                    self.apply_entries(group)
+                };
             for (responder, outcomes) in responders.into_iter().zip(outcomes) {
                 if let Some(responder) = responder {
                     responder.send(outcomes);
@@ -297,7 +296,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.save(meta.last_log_id.map_or(0, |id| id.index), snapshot).await?;
         self.pass(Failpoint::RaftInstall).await;
         let (view, before) = {
-            let mut applied = self.applied();
+            let mut applied = self.inner.applied.lock();
             let before = std::mem::replace(
                 &mut *applied,
                 AppliedState {

@@ -2,10 +2,11 @@
 //! use it; a real manager never does.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use swarm_domain::{Position, RaftId, RequestId, Revision, Timestamp};
 use swarm_env::Env;
 use swarm_state::{Change, Command, Event, State, View};
@@ -107,7 +108,7 @@ impl RaftReplica for InMemoryReplica {
         }
         measure(&changes)?;
         self.delay().await;
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let at = match forward {
             ProposalForwarding::OnlyInTerm { at, .. } => at,
             ProposalForwarding::ToLeader => Timestamp::default(),

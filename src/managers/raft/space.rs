@@ -11,10 +11,11 @@
 //! program that fills the disk may also take the ballast's space, so a second file is removed only when they need it.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_env::{AsyncTaskScope, Env, StorageDevice};
 
 use super::snapshots::RETAINED_SNAPSHOTS;
@@ -70,7 +71,7 @@ impl DiskSpaceMonitor {
     /// Returns an error message if the disk is too full to accept writes to the Raft log; `None` if there is enough
     /// space.
     pub(super) fn space_error(&self) -> Option<String> {
-        self.space_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.space_error.lock().clone()
     }
 
     /// Whether a Raft vote or an entry that revokes access can be written although the disk is too full for other writes.
@@ -165,7 +166,7 @@ impl DiskSpaceMonitor {
                 needed >> 20
             )
         });
-        let mut known = self.space_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.space_error.lock();
         if known.is_none() && space_error.is_some() {
             tracing::error!(space_error, "the disk is full: writes to the swarm are refused");
         }

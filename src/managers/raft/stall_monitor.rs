@@ -1,9 +1,10 @@
 //! Records when work starts and finishes, so that the watchdog can detect stalls.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_env::{Clock, Instant};
 
 use super::fitness::LeaderIneligibilityReason;
@@ -36,14 +37,10 @@ impl StallMonitor {
         Self { clock, state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, StallMonitorState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that a job was queued for the log's writer thread.
     pub(super) fn queued(&self) {
         let now = self.clock.instant();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.jobs += 1;
         state.writing_since.get_or_insert(now);
     }
@@ -51,7 +48,7 @@ impl StallMonitor {
     /// Records that the log's writer thread has finished some jobs.
     pub(super) fn written(&self, jobs: usize) {
         let now = self.clock.instant();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.jobs = state.jobs.saturating_sub(jobs);
         state.writing_since = (state.jobs > 0).then_some(now);
     }
@@ -59,24 +56,24 @@ impl StallMonitor {
     /// How long the log's writer thread has been busy without finishing a job.
     pub(super) fn writing(&self) -> Duration {
         let now = self.clock.instant();
-        self.state().writing_since.map_or(Duration::ZERO, |since| now.since(since))
+        self.state.lock().writing_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
     /// Records that the leader's planner (orchestrator and scheduler) starts a run.
     pub(super) fn pass_started(&self) {
         let now = self.clock.instant();
-        self.state().pass_since = Some(now);
+        self.state.lock().pass_since = Some(now);
     }
 
     /// Records that a run of the leader's planner (orchestrator and scheduler) has finished.
     pub(super) fn pass_finished(&self) {
-        self.state().pass_since = None;
+        self.state.lock().pass_since = None;
     }
 
     /// Records that the changes that the leader's planner (orchestrator and scheduler) proposed were rejected.
     pub(super) fn plan_rejected(&self) {
         let now = self.clock.instant();
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let (first, _) = state.refused.unwrap_or((now, now));
         state.refused = Some((first, now));
     }
@@ -84,14 +81,14 @@ impl StallMonitor {
     /// Records that the changes that the leader's planner (orchestrator and scheduler) proposed were applied, or that a
     /// new leadership term begins.
     pub(super) fn plan_applied(&self) {
-        self.state().refused = None;
+        self.state.lock().refused = None;
     }
 
     /// Returns how long the leader's planner (orchestrator and scheduler) has made no progress: the duration of its
     /// current run or of its current series of rejected proposals, whichever is longer.
     pub(super) fn planning(&self) -> Duration {
         let now = self.clock.instant();
-        let state = self.state();
+        let state = self.state.lock();
         let pass = state.pass_since.map_or(Duration::ZERO, |since| now.since(since));
         let row = state.refused.map_or(Duration::ZERO, |(first, last)| last.since(first));
         pass.max(row)
@@ -99,26 +96,26 @@ impl StallMonitor {
 
     /// Records that the wall clock has made a large jump, which is being ignored when Raft log entries are timestamped.
     pub(super) fn set_clock_stepped(&self) {
-        self.state().has_stepped = true;
+        self.state.lock().has_stepped = true;
     }
 
     /// Records that the timestamps of Raft log entries follow the wall clock again.
     pub(super) fn clear_clock_stepped(&self) {
-        self.state().has_stepped = false;
+        self.state.lock().has_stepped = false;
     }
 
     /// Whether the wall clock has made a large jump, which is being ignored when Raft log entries are timestamped.
     pub(super) fn has_stepped(&self) -> bool {
-        self.state().has_stepped
+        self.state.lock().has_stepped
     }
 
     /// Stores the reasons why this member is too unhealthy to be the leader, for health reports.
     pub(super) fn set_unfit_reasons(&self, unfit_reasons: &BTreeSet<LeaderIneligibilityReason>) {
-        self.state().unfit_reasons.clone_from(unfit_reasons);
+        self.state.lock().unfit_reasons.clone_from(unfit_reasons);
     }
 
     /// Returns the reasons why this member is too unhealthy to be the leader; empty if it is healthy.
     pub(super) fn unfit_reasons(&self) -> BTreeSet<LeaderIneligibilityReason> {
-        self.state().unfit_reasons.clone()
+        self.state.lock().unfit_reasons.clone()
     }
 }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use swarm_domain::NodeId;
 use swarm_domain::cluster::timing::Timing;
 use swarm_env::{AsyncTaskScope, Env, LogThrottle};
@@ -63,7 +64,7 @@ impl ManagerConnector {
                     }
                     self.env.metrics.agent_sessions_lost.inc();
                     if reconnector.session_ended(addr, failure_of(&ended)) {
-                        self.failures.lock().unwrap_or_else(PoisonError::into_inner).clear();
+                        self.failures.lock().clear();
                     }
                     self.log_failure(addr, &ended)
                 }
@@ -104,7 +105,7 @@ impl ManagerConnector {
     /// Logs why there is no session with a manager.
     fn log_failure(&self, addr: SocketAddr, ended: &SessionEndReason) -> SessionFailure {
         let now = self.env.clock.instant();
-        let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.lock();
         let times = failures.entry(addr).or_default().record(now);
         drop(failures);
         let failure = failure_of(ended);

@@ -17,8 +17,9 @@ use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::TaskId;
 use swarm_domain::cluster_image::ContentDigest;
 use swarm_domain::volume::subpath::MissingSubpathPolicy;
@@ -130,7 +131,7 @@ impl ImageMountStore {
 }
 
 fn lock(mutex: &Mutex<()>) -> MutexGuard<'_, ()> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Returns the names in a directory; none if the directory does not exist.

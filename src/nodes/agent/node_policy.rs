@@ -9,8 +9,9 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use swarm_domain::SpecPolicy;
 use swarm_domain::access::swarm_api::{ENGINE, LABEL_API, SOCKET, exposes_socket};
 use swarm_domain::admission::{
@@ -88,7 +89,7 @@ impl NodeAdmissionPolicyEnforcer {
 
     /// Refuses further mounts of a directory in which a managed CSI plugin mounts volumes.
     pub(super) fn protect_plugin_directory(&self, directory: &Path) {
-        let mut all = self.plugin_directories.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.plugin_directories.lock();
         all.insert(directory.to_owned());
     }
 
@@ -252,8 +253,7 @@ impl NodeAdmissionPolicyEnforcer {
                 "a mount of {shown} is not permitted: the daemon keeps keys there"
             ));
         }
-        let of_plugins =
-            self.plugin_directories.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let of_plugins = self.plugin_directories.lock().clone();
         if of_plugins.iter().any(|it| own(it)) {
             return Err(format!(
                 "a mount of {shown} is not permitted: a CSI plugin mounts cluster volumes there"

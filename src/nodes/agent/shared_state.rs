@@ -9,8 +9,9 @@ mod networks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::cluster_image::prefetch::ImagePrefetches;
 use swarm_domain::cluster_volume::csi::{CsiPluginInfo, CsiService, MountedClusterVolumes};
 use swarm_domain::collections::CollectMap as _;
@@ -269,7 +270,7 @@ impl SharedState {
 
     /// Publishes new assignments, together with the routes that follow from them.
     pub(super) fn publish_assignments(&self, set: Arc<AssignmentSet>) {
-        let mut routing = self.routing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut routing = self.routing.lock();
         routing.set_assignments(&set);
         self.routes.send_replace(routing.routes());
         self.assignments.send_replace(set);
@@ -278,14 +279,14 @@ impl SharedState {
 
     /// Publishes the routes that follow from new results of this node's probes.
     pub(super) fn publish_liveness(&self, liveness: ProbeResults) {
-        let mut routing = self.routing.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut routing = self.routing.lock();
         if routing.set_liveness(liveness) {
             self.routes.send_replace(routing.routes());
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, TaskStatuses> {
-        self.statuses.lock().unwrap_or_else(PoisonError::into_inner)
+        self.statuses.lock()
     }
 
     /// The latest status of a task.

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_env::{Instant, TokenBucket, TokenBucketRate};
 
 /// The maximum DNS query rate of one client. It is higher than what a busy proxy without a DNS cache sends.
@@ -51,7 +52,7 @@ impl ConcurrencyLimit {
 
     /// Takes a permit for a client, unless the total limit or the per-client limit is reached.
     pub(super) fn take(&self, client: IpAddr) -> Option<ConcurrencyLimitPermit> {
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.taken.lock();
         let own = taken.by_client.get(&client).copied().unwrap_or_default();
         if taken.all >= self.total || own >= self.per_client {
             return None;
@@ -65,7 +66,7 @@ impl ConcurrencyLimit {
 
 impl Drop for ConcurrencyLimitPermit {
     fn drop(&mut self) {
-        let mut taken = self.taken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.taken.lock();
         taken.all = taken.all.saturating_sub(1);
         if let Some(own) = taken.by_client.get_mut(&self.client) {
             *own = own.saturating_sub(1);
@@ -85,7 +86,7 @@ pub(super) struct RateLimiter {
 impl RateLimiter {
     /// Counts a DNS query against its client's rate limit. Returns whether the query may be answered.
     pub(super) fn admits(&self, client: IpAddr, now: Instant) -> bool {
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         if buckets.len() >= MAX_TRACKED_CLIENTS && !buckets.contains_key(&client) {
             buckets.clear();
         }
@@ -131,7 +132,7 @@ mod tests {
         for number in 0..20_000 {
             rate.admits(ip(number), Instant::default());
         }
-        assert!(rate.buckets.lock().unwrap().len() <= MAX_TRACKED_CLIENTS);
+        assert!(rate.buckets.lock().len() <= MAX_TRACKED_CLIENTS);
     }
 
     #[test]
@@ -144,6 +145,6 @@ mod tests {
         assert!(work.take(ip(3)).is_none(), "three in all");
         drop(first);
         let _fourth = work.take(ip(3)).unwrap();
-        assert_eq!(work.taken.lock().unwrap().by_client.len(), 3);
+        assert_eq!(work.taken.lock().by_client.len(), 3);
     }
 }

@@ -4,11 +4,11 @@
 //! type and code. Nothing is cached, because the host's name server does that.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use swarm_env::{Env, Instant, ResolverConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
@@ -112,7 +112,7 @@ impl UpstreamForwarder {
 
     fn servers(&self) -> UpstreamNameServers {
         let now = self.env.clock.instant();
-        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.lock();
         match &*cache {
             Some((read, servers)) if now.since(*read) < SERVER_LIST_TTL => servers.clone(),
             _ => {
@@ -128,7 +128,7 @@ impl UpstreamForwarder {
     /// the list restores the host's order: the first server may have recovered, and may resolve names that the others do
     /// not.
     fn prefer(&self, server: SocketAddr) {
-        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.lock();
         if let Some((_, servers)) = &mut *cache {
             servers.primary.sort_by_key(|other| *other != server);
         }
@@ -344,7 +344,7 @@ mod tests {
         let env = Env { clock: Arc::<ManualClock>::clone(&clock), ..Env::system() };
         let upstream = UpstreamForwarder::new(env, None);
         let servers = UpstreamNameServers { primary: vec![first], behind_stub: vec![second] };
-        *upstream.cache.lock().unwrap() = Some((Instant(Duration::ZERO), servers));
+        *upstream.cache.lock() = Some((Instant(Duration::ZERO), servers));
         clock.lapses.store(1, Ordering::Relaxed);
         assert_eq!(ask(&upstream, &[(&uplink, 3)]).await, Some(3));
         stub.recv(&mut [0; 512]).await.unwrap();

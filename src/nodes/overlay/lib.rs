@@ -52,9 +52,10 @@ mod veth;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use nix::libc::NETLINK_ROUTE;
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::network::DualStackSubnets;
 use swarm_domain::network::rule::ProtectedDestinations;
 use swarm_domain::network::tunnel::TunnelEndpoint;
@@ -369,13 +370,13 @@ impl OverlayHandle {
 
     /// The addresses of this host's interfaces, without those of containers' networks.
     pub fn addresses(&self) -> BTreeSet<IpAddr> {
-        self.inner.outer.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.outer.lock().clone()
     }
 
     /// Returns the MTU for containers: the MTU of the interface with the address `local`, minus 50 bytes (70 for IPv6) of
     /// VXLAN overhead. An interface MTU of 1500 is assumed if no interface has the address.
     pub fn mtu(&self, local: IpAddr) -> u32 {
-        let mtus = self.inner.mtus.lock().unwrap_or_else(PoisonError::into_inner);
+        let mtus = self.inner.mtus.lock();
         inner_mtu(mtus.get(&local).copied().unwrap_or(1500), local)
     }
 
@@ -395,28 +396,28 @@ impl OverlayHandle {
     }
 
     fn mac_table(&self) -> MutexGuard<'_, MacTable> {
-        self.inner.mac_table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.mac_table.lock()
     }
 
     fn nets(&self) -> MutexGuard<'_, Vec<DualStackSubnets>> {
-        self.inner.nets.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.nets.lock()
     }
 
     fn pending_scan(&self) -> MutexGuard<'_, PendingConntrackScan> {
-        self.inner.pending_scan.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.pending_scan.lock()
     }
 
     /// The addresses of this host, as last read from the kernel.
     fn host_addresses(&self) -> BTreeSet<IpAddr> {
-        let mtus = self.inner.mtus.lock().unwrap_or_else(PoisonError::into_inner);
+        let mtus = self.inner.mtus.lock();
         mtus.keys().copied().collect()
     }
 
     async fn observe(&self, desired: &DesiredNetworkState) -> Result<KernelNetworkState, Error> {
         let observed = self.inner.kernel.observe(&plan::sysctl_paths(desired)).await?;
-        let mut mtus = self.inner.mtus.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut mtus = self.inner.mtus.lock();
         mtus.clone_from(&observed.addresses);
-        let mut outer = self.inner.outer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut outer = self.inner.outer.lock();
         outer.clone_from(&observed.outer);
         Ok(observed)
     }

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsRawFd as _;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use nix::sys::socket::{
@@ -46,7 +45,7 @@ impl OverlayHandle {
     /// Returns the overlay addresses on other nodes to which this node has sent a new connection in the last seconds.
     pub fn addresses_in_use(&self) -> BTreeSet<Ipv4Addr> {
         let nets = self.nets().clone();
-        let mut filter = self.inner.set_reader.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut filter = self.inner.set_reader.lock();
         let ipv4 = filter.elements(TABLE, "in_use").unwrap_or_default();
         let ipv6 = match nets.is_empty() {
             true => Vec::new(),

@@ -19,10 +19,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use nix::net::if_::if_nametoindex;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::nat::{PeerEndpointSelector, WireGuardPeerStats};
@@ -149,7 +149,7 @@ impl WireGuardManager {
 
     /// Returns the tunnel's public status, for the other nodes and for users.
     pub(super) fn status(&self) -> TunnelEndpoint {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.status.lock().clone()
     }
 
     /// Whether the tunnel's status has changed since the last call.
@@ -224,7 +224,7 @@ impl WireGuardManager {
         let (_, env, scope) = deps;
         let seen = self.relay.reconcile(env, scope, plan.as_ref().and_then(|it| it.relay.as_ref()));
         let seen = seen.await;
-        let mut status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut status = self.status.lock();
         let before = status.clone();
         match done {
             Ok(cipher) => {

@@ -40,14 +40,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::errors::Error as EngineError;
 use bollard::models::{ContainerInspectResponse, ContainerSummary};
 use bollard::query_parameters as query;
 use bollard::{API_DEFAULT_VERSION, Docker};
+use parking_lot::Mutex;
 use swarm_domain::{NodeId, TaskId};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::mpsc;
@@ -153,7 +154,7 @@ pub(super) use swarm_env::EngineOperation as Act;
 impl DockerRuntime {
     /// The connection to the engine; connects and negotiates the API version if necessary.
     pub(super) async fn client(&self) -> Result<Docker, Error> {
-        if let Some(client) = self.client.lock().unwrap_or_else(PoisonError::into_inner).clone() {
+        if let Some(client) = self.client.lock().clone() {
             return Ok(client);
         }
         let path = self.settings.socket.display().to_string();
@@ -172,16 +173,16 @@ impl DockerRuntime {
                 }
             };
         let docker = versioned(docker);
-        *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(docker.clone());
+        *self.client.lock() = Some(docker.clone());
         Ok(docker)
     }
 
     /// Drops the connection to the engine. The next request negotiates the API version again, since the engine may have
     /// been replaced.
     pub(super) fn disconnect(&self) {
-        *self.client.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        *self.root.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        self.missing_log_options.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        *self.client.lock() = None;
+        *self.root.lock() = None;
+        self.missing_log_options.lock().clear();
     }
 
     /// Resumes the health checks that a restart of the engine with `live-restore` takes from running containers. Never completes.
@@ -262,12 +263,12 @@ impl DockerRuntime {
     }
 
     fn known(&self, task: TaskId) -> ContainerIds {
-        let ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
+        let ids = self.ids.lock();
         ids.get(&task).cloned().unwrap_or_default()
     }
 
     fn remember(&self, task: TaskId, part: &str, id: &str) {
-        let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ids = self.ids.lock();
         let known = ids.entry(task).or_default();
         if part.is_empty() {
             known.main = Some(id.to_owned());
@@ -280,12 +281,12 @@ impl DockerRuntime {
     /// Whether this process itself started the task's container, so that the engine's `start` event can be ignored.
     /// Returns `true` only once per start.
     pub(super) fn has_started(&self, task: TaskId) -> bool {
-        self.started.lock().unwrap_or_else(PoisonError::into_inner).remove(&task)
+        self.started.lock().remove(&task)
     }
 
     fn forget(&self, task: TaskId) {
-        self.started.lock().unwrap_or_else(PoisonError::into_inner).remove(&task);
-        self.ids.lock().unwrap_or_else(PoisonError::into_inner).remove(&task);
+        self.started.lock().remove(&task);
+        self.ids.lock().remove(&task);
     }
 
     /// Lists this node's containers that have the given label.

@@ -9,9 +9,9 @@ mod call;
 mod calls;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bollard::models::{Mount, MountType};
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::{Labels, TaskId};
 use tokio::sync::{mpsc, watch};
@@ -86,7 +86,7 @@ impl FakeRuntime {
     }
 
     fn lock(&self) -> MutexGuard<'_, FakeRuntimeState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 
     /// Sets whether the engine is available. While it is down, every call fails as unreachable.

@@ -18,9 +18,10 @@
 //! ```
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Context as _;
+use parking_lot::Mutex;
 use swarm_domain::node::advice::REPLACE_NODE;
 use swarm_domain::{Autolock, UnlockKey};
 use swarm_env::crypto::{self, EncryptionKey};
@@ -137,7 +138,7 @@ impl Keyring {
     /// Returns the key that encrypts this manager's data. If there is none, generates one and stores it according to the
     /// autolock setting `lock`.
     pub(super) fn data_key(&self, lock: &Autolock) -> anyhow::Result<[u8; 32]> {
-        if let Some(opened) = &*self.opened() {
+        if let Some(opened) = &*self.opened.lock() {
             return Ok(opened.data_key);
         }
         match self.load()? {
@@ -149,7 +150,7 @@ impl Keyring {
                 Ok(made.data_key)
             }
             DataEncryptionKeyState::Unencrypted | DataEncryptionKeyState::Locked => {
-                let opened = self.opened().as_ref().map(|opened| opened.data_key);
+                let opened = self.opened.lock().as_ref().map(|opened| opened.data_key);
                 opened.ok_or_else(|| anyhow::anyhow!("{} is locked", self.path.display()))
             }
         }
@@ -162,7 +163,7 @@ impl Keyring {
     /// The private key is encrypted before the data key is, and decrypted after it: at any moment,
     /// either the old unlock key or the new one opens everything on the disk.
     pub(super) fn apply_autolock(&self, wanted: &Autolock) -> anyhow::Result<()> {
-        let mut slot = self.opened();
+        let mut slot = self.opened.lock();
         let Some(opened) = slot.as_mut() else { return Ok(()) };
         if wanted.generation < opened.lock.generation {
             return Ok(());
@@ -189,7 +190,7 @@ impl Keyring {
     /// Deletes the key that encrypts this manager's data, because the node is no longer a manager; that data becomes
     /// unreadable. The node's TLS private key is kept, unencrypted.
     pub(super) fn delete_data_key(&self) -> anyhow::Result<()> {
-        let mut slot = self.opened();
+        let mut slot = self.opened.lock();
         if slot.is_some() {
             // Without the data key, an encrypted private key would be lost, so it is decrypted
             // first.
@@ -203,7 +204,7 @@ impl Keyring {
     /// Renames a data key file that is left from when this node was previously a manager, before a new key is generated.
     /// The old key is kept because it may still be needed for a Raft log that was moved elsewhere.
     pub(super) fn set_aside(&self) -> anyhow::Result<()> {
-        *self.opened() = None;
+        *self.opened.lock() = None;
         self.certificates.clear_encryption_key();
         if !self.path.exists() {
             return Ok(());
@@ -211,10 +212,6 @@ impl Keyring {
         let name = |number: u32| self.path.with_file_name(format!("old-raft-{number}.key"));
         let free = (1..).map(name).find(|path| !path.exists()).unwrap_or_else(|| name(0));
         std::fs::rename(&self.path, free).with_context(|| self.error_context())
-    }
-
-    fn opened(&self) -> MutexGuard<'_, Option<DecryptedDataKey>> {
-        self.opened.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Caches the key that encrypts this manager's data in memory. Also gives the on-disk certificate store the key with
@@ -226,7 +223,7 @@ impl Keyring {
         };
         self.certificates
             .set_encryption_key(EncryptionKey::new(&opened.data_key).derive(NODE_KEY), protection);
-        *self.opened() = Some(opened);
+        *self.opened.lock() = Some(opened);
     }
 
     fn read(&self) -> anyhow::Result<Option<DataKeyFile>> {

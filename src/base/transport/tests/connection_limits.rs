@@ -87,7 +87,7 @@ async fn removal_ends_open_sessions() {
     let mut session = soon(link.open(harness.addr)).await.unwrap();
     session.outgoing.send(AgentMessage::default()).await.unwrap();
     soon(session.incoming.recv()).await.unwrap().unwrap();
-    harness.directory.removed.lock().unwrap().insert(node(1));
+    harness.directory.removed.lock().insert(node(1));
     let last = soon(session.incoming.recv()).await;
     assert!(matches!(last, Some(Err(LinkError::Closed { .. })) | None), "{last:?}");
     // The refusal may come in either way and says that the node was removed, unless the connection
@@ -124,7 +124,7 @@ async fn demotion_closes_connections_opened_as_a_manager() {
     let harness = Harness::start(limits).await;
     let (_link, mut session) = open_stream(&harness, 1, Role::Manager).await;
     let (_other, mut bystander) = open_stream(&harness, 2, Role::Manager).await;
-    harness.directory.demoted.lock().unwrap().insert(node(1));
+    harness.directory.demoted.lock().insert(node(1));
     let last = soon(session.incoming.recv()).await;
     assert!(matches!(last, Some(Err(LinkError::Closed { .. })) | None), "{last:?}");
     // With its new certificate the former manager is a worker like any other.

@@ -47,7 +47,7 @@ async fn invalid_tokens_give_distinct_errors() {
     let malformed = error(&harness, "SWMTKN-1-abc", &[harness.addr]).await;
     assert!(malformed.starts_with("invalid join token: it should look like"), "{malformed}");
 
-    harness.cluster.lock().unwrap().worker_token += 1;
+    harness.cluster.lock().worker_token += 1;
     let rotated = error(&harness, &good, &[harness.addr]).await;
     assert!(
         rotated.contains("refused: invalid join token: it was rotated or mistyped"),

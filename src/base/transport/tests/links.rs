@@ -168,12 +168,12 @@ async fn dropped_connection_is_not_reported_as_refused() {
     let channels = harness.channels(&harness.identity(2, Role::Manager));
     soon(channels.ensure_connected(harness.addr, TrafficClass::Raft)).await.unwrap();
     let mut state = channels.connection(harness.addr, TrafficClass::Raft);
-    harness.directory.removed.lock().unwrap().insert(node(2));
+    harness.directory.removed.lock().insert(node(2));
     let closed = ConnectionState::Closed { refused: false };
     soon(state.wait_for(|state| *state == closed)).await.unwrap();
     harness.env.clock.sleep(Duration::from_millis(400)).await;
     assert_eq!(*state.borrow(), closed);
-    harness.directory.removed.lock().unwrap().clear();
+    harness.directory.removed.lock().clear();
     soon(channels.ensure_connected(harness.addr, TrafficClass::Raft)).await.unwrap();
     assert_eq!(*state.borrow(), ConnectionState::Connected);
 }

@@ -77,7 +77,7 @@ fn expected(caller: Caller, requirement: Option<RpcCallerRequirement>) -> Option
 async fn channel(harness: &Harness, caller: Caller) -> tonic::transport::Channel {
     let now = harness.env.clock.now();
     let member = |number, role| harness.identity(number, role).current().client.clone();
-    let cluster = harness.cluster.lock().unwrap().clone();
+    let cluster = harness.cluster.lock().clone();
     let config = match caller {
         Caller::Nobody => {
             swarm_identity::pinned(&cluster.authority.root_pem, &harness.env.clock).unwrap().client
@@ -134,8 +134,8 @@ fn client_of(
 #[tokio::test]
 async fn every_rpc_is_authorized_correctly_for_every_caller() {
     let harness = Harness::start(ConnectionLimits::default()).await;
-    harness.directory.removed.lock().unwrap().extend([node(4), node(5)]);
-    harness.directory.demoted.lock().unwrap().insert(node(3));
+    harness.directory.removed.lock().extend([node(4), node(5)]);
+    harness.directory.demoted.lock().insert(node(3));
     let mut paths = rpcs();
     paths.push("/swarm.node.v1.Dispatcher/NoSuchCall".to_owned());
     paths.push("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo".to_owned());

@@ -54,7 +54,7 @@ impl Echo {
     }
 
     async fn respond(self, request: RaftMessage) -> Result<RaftMessage, Status> {
-        self.heard.lock().unwrap().push(request.target);
+        self.heard.lock().push(request.target);
         match request.target {
             STUCK => self.go_on.notified().await,
             REFUSED => return Err(Status::failed_precondition("not this")),
@@ -169,7 +169,7 @@ async fn requests_share_one_stream_and_keep_their_order() {
         assert_eq!(ask(&mut requests, number).await.unwrap(), number);
     }
     assert_eq!(pair.echo.counts(), (1, 0));
-    assert_eq!(*pair.echo.heard.lock().unwrap(), (0..20).collect::<Vec<_>>());
+    assert_eq!(*pair.echo.heard.lock(), (0..20).collect::<Vec<_>>());
 }
 
 #[tokio::test]
@@ -217,9 +217,9 @@ async fn broken_stream_loses_no_response() {
     let mut requests = pair.requests();
     assert_eq!(ask(&mut requests, 1).await.unwrap(), 1);
     let mut state = pair.channels.connection(pair.addr, TrafficClass::Raft);
-    pair.harness.directory.removed.lock().unwrap().insert(node(2));
+    pair.harness.directory.removed.lock().insert(node(2));
     soon(state.wait_for(|state| *state != ConnectionState::Connected)).await.unwrap();
-    pair.harness.directory.removed.lock().unwrap().clear();
+    pair.harness.directory.removed.lock().clear();
     assert_eq!(ask(&mut requests, 2).await.unwrap(), 2);
     assert_eq!(pair.echo.counts(), (2, 0));
 }
@@ -232,10 +232,10 @@ async fn long_lived_stream_is_authorized_again() {
     pair.echo.clock.seconds.store(61, Ordering::SeqCst);
     assert_eq!(ask(&mut requests, 2).await.unwrap(), 2);
     assert_eq!(pair.echo.counts(), (2, 0), "the gate lets it in again");
-    assert_eq!(*pair.echo.heard.lock().unwrap(), [1, 2], "no question is answered twice");
-    pair.harness.directory.demoted.lock().unwrap().insert(node(2));
+    assert_eq!(*pair.echo.heard.lock(), [1, 2], "no question is answered twice");
+    pair.harness.directory.demoted.lock().insert(node(2));
     pair.echo.clock.seconds.store(122, Ordering::SeqCst);
     let refusal = ask(&mut requests, 3).await.unwrap_err();
     assert_eq!(refusal.code(), tonic::Code::PermissionDenied);
-    assert_eq!(*pair.echo.heard.lock().unwrap(), [1, 2]);
+    assert_eq!(*pair.echo.heard.lock(), [1, 2]);
 }

@@ -25,7 +25,7 @@ async fn echo(session: &mut AgentSessionStreams) -> Result<ManagerMessage, LinkE
 #[tokio::test]
 async fn sessions_outlive_a_rotation_but_not_the_root_that_they_were_made_under() {
     let harness = Harness::start(ConnectionLimits::default()).await;
-    let old = harness.cluster.lock().unwrap().clone();
+    let old = harness.cluster.lock().clone();
     let rotation = Some(authority::start_rotation(&old, harness.env.clock.now()).unwrap());
     let between = Cluster { trust: TrustBundle { generation: 1, rotation }, ..old.clone() };
     let trust = TrustBundle { generation: 2, rotation: None };

@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -18,6 +17,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use swarm_domain::cluster_image::{ContentDigest, ImageLayer};
 use tokio::net::TcpListener;
 
@@ -69,8 +69,7 @@ impl LoopbackRegistry {
 
     /// Returns the received blobs, each once, the manifests first.
     pub(super) fn into_blobs(self) -> Vec<SpooledBlob> {
-        let (mut blobs, mut seen) =
-            (self.received.into_inner().unwrap_or_else(PoisonError::into_inner), BTreeSet::new());
+        let (mut blobs, mut seen) = (self.received.into_inner(), BTreeSet::new());
         blobs.retain(|blob| seen.insert(blob.descriptor.digest));
         blobs
     }
@@ -89,8 +88,7 @@ impl LoopbackRegistry {
                 match receive(request.into_body()).await {
                     Ok(blob) => {
                         let digest = blob.descriptor.digest.to_string();
-                        let mut received =
-                            self.received.lock().unwrap_or_else(PoisonError::into_inner);
+                        let mut received = self.received.lock();
                         let position = if kind == "manifests" { 0 } else { received.len() };
                         received.insert(position, blob);
                         Response::builder()

@@ -4,9 +4,10 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom, Write};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Context as _;
+use parking_lot::Mutex;
 use swarm_domain::cluster_image::{BlobDescriptor, ContentDigest, ContentHasher};
 
 use crate::os;
@@ -102,7 +103,7 @@ impl SpoolWriter<'_> {
 
 impl Write for SpoolWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let mut file = self.spool.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = self.spool.file.lock();
         file.seek(SeekFrom::Start(self.spool.length))?;
         file.write_all(bytes).map_err(|error| describe_failure(&error))?;
         drop(file);
@@ -131,7 +132,7 @@ impl FileRange {
 
 impl Read for FileRange {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = self.file.lock();
         file.seek(SeekFrom::Start(self.position))?;
         let length = Read::take(&mut *file, self.end - self.position).read(buffer)?;
         self.position += length as u64;

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use parking_lot::{Mutex, MutexGuard};
 use swarm_api_types::cluster_images::{BlobUploadStatus, CommitImageRequest};
 use swarm_domain::cluster_image::{ClusterImageReference, ContentDigest, ImageRepository};
 use tokio::sync::{Semaphore, mpsc};
@@ -88,7 +89,7 @@ struct SharedUploadProgress(Arc<Mutex<UploadProgress>>);
 
 impl SharedUploadProgress {
     fn lock(&self) -> MutexGuard<'_, UploadProgress> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn offset(&self, blob: ContentDigest) -> u64 {

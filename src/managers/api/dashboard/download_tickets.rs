@@ -5,11 +5,12 @@
 //! secret, and only once: the link's request still needs the cookie of the same session, and is authorized like any other.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::HeaderValue;
 use http::request::Parts;
+use parking_lot::{Mutex, MutexGuard};
 use swarm_api_types::browser::{PAGE_SECRET_HEADER, download_ticket};
 use swarm_app::App;
 use swarm_app::volumes::steps::ProgressEvent;
@@ -38,7 +39,7 @@ pub(crate) struct DownloadTickets(Arc<Mutex<BTreeMap<String, PendingDownload>>>)
 
 impl DownloadTickets {
     fn pending(&self) -> MutexGuard<'_, BTreeMap<String, PendingDownload>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns a ticket for a download, which is cancelled if the ticket expires.

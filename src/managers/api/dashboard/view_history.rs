@@ -1,8 +1,9 @@
 //! The recent states from which a client of `GET /x/v1/map` can resume its stream.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_state::View;
 
 /// The number of cluster state snapshots that are kept so that reconnecting clients can resume their update stream. The
@@ -16,7 +17,7 @@ pub(crate) struct RecentStateSnapshots(Arc<Mutex<VecDeque<View>>>);
 
 impl RecentStateSnapshots {
     fn views(&self) -> MutexGuard<'_, VecDeque<View>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn remember(&self, view: &View) {

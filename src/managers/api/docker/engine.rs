@@ -11,7 +11,7 @@ mod version_translation;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -20,6 +20,7 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde_json::Value;
 use swarm_app::LocalEngine;
 use swarm_domain::text::url;
@@ -288,7 +289,7 @@ impl LocalEngineClient {
         let version = |name: &str| ApiVersion::parse(response.get(name)?.as_str()?);
         if let (Some(min), Some(max)) = (version("MinAPIVersion"), version("ApiVersion")) {
             let range = VersionRange { min, max, fetched_at: self.env.clock.instant() };
-            *self.range.lock().unwrap_or_else(PoisonError::into_inner) = Some(range);
+            *self.range.lock() = Some(range);
         }
         Some(response)
     }
@@ -305,7 +306,7 @@ impl LocalEngineClient {
     }
 
     fn cached_range(&self) -> Option<VersionRange> {
-        *self.range.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.range.lock()
     }
 
     /// Returns the engine's range of API versions; the cached one if the engine does not respond.

@@ -1,9 +1,10 @@
 //! The recent events of the cluster in Docker's format, and their delivery to the readers of `GET /events`.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_domain::Timestamp;
 use swarm_domain::collections::DynSort as _;
 use swarm_env::{AsyncTaskScope, InjectedBug, InjectedFaults};
@@ -138,7 +139,7 @@ impl EventHub {
 
     /// Sends a cluster event to all subscribers, and keeps it for later `GET /events?since=` requests.
     pub(crate) fn publish(&self, message: Arc<ApiEventMessage>) {
-        let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut history = self.history.lock();
         if history.len() == HISTORY_SIZE {
             history.pop_front();
         }
@@ -172,7 +173,7 @@ impl EventHub {
     /// Returns the buffered events since a given time and a receiver for all later events. No event is lost between the
     /// two.
     pub(crate) fn subscribe(&self, since: Option<Timestamp>) -> EventSubscription {
-        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let history = self.history.lock();
         let receiver = self.sender.subscribe();
         let past = since.map_or_else(Vec::new, |since| {
             history.iter().filter(|message| message.at >= since).cloned().collect()

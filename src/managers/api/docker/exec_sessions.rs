@@ -5,11 +5,12 @@
 //! output was relayed to its end.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
 use axum::response::Response;
 use http::{Method, Request, StatusCode, response};
+use parking_lot::{Mutex, MutexGuard};
 use serde::Deserialize;
 use swarm_domain::{NodeId, TaskId};
 
@@ -94,7 +95,7 @@ struct ExecResponse {
 
 impl ExecSessions {
     fn lock(&self) -> MutexGuard<'_, ExecSessionTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn get(&self, id: &str) -> Option<ExecSession> {

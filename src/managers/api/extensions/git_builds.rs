@@ -11,7 +11,7 @@ mod flatten;
 mod session;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -188,7 +188,7 @@ fn next_builder(
     if parameters.flag("buildkit") && !view.stack_limits(stack).buildkit {
         return Err(format!("stack {stack} may no longer build with BuildKit"));
     }
-    let mut by_stack = ctx.tried_builders.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut by_stack = ctx.tried_builders.lock();
     by_stack.retain(|name, _| {
         view.git_source(name).is_some() && (name != stack || parameters.flag("retry"))
     });

@@ -1,10 +1,11 @@
 //! Starts stack jobs for the callers of the API, within the limits on their number.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use futures::future::BoxFuture;
 use http::StatusCode;
+use parking_lot::Mutex;
 use swarm_api_types::stack_jobs::{StackJob, StackJobEvent, StackJobOperation};
 use swarm_app::audit::{AuditActor, NodeSocketClient};
 use swarm_domain::access::audit::CallingContainer;
@@ -72,10 +73,6 @@ impl StackJobs {
         self.runner.get_or_init(|| runner);
     }
 
-    fn started(&self) -> MutexGuard<'_, Vec<Weak<StackJobPermit>>> {
-        self.started.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Admits a job for the caller with this name. Fails with 429 if the caller or the manager runs too many jobs.
     pub(crate) fn reserve(
         &self,
@@ -85,7 +82,7 @@ impl StackJobs {
         let runner = self.runner.get().and_then(Weak::upgrade).ok_or_else(|| {
             Error::unavailable("the daemon is starting or stopping: try again in a moment")
         })?;
-        let mut started = self.started();
+        let mut started = self.started.lock();
         started.retain(|it| it.strong_count() > 0);
         let own = started.iter().filter_map(Weak::upgrade).filter(|it| it.caller == caller).count();
         if own >= MAX_JOBS_PER_CALLER || started.len() >= MAX_JOBS {
@@ -107,7 +104,7 @@ impl StackJobs {
 
     /// Stops the jobs that change a stack, and returns whether there were any.
     pub(crate) fn cancel(&self, stack: &str) -> bool {
-        let mut jobs: Vec<_> = self.started().iter().filter_map(Weak::upgrade).collect();
+        let mut jobs: Vec<_> = self.started.lock().iter().filter_map(Weak::upgrade).collect();
         jobs.retain(|it| it.changed_stack.as_deref() == Some(stack));
         jobs.iter().for_each(|it| it.cancellation.cancel());
         !jobs.is_empty()

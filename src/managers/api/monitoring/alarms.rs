@@ -4,9 +4,10 @@
 //! reports do not depend on a leader.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_app::Caller;
 use swarm_domain::access::STACK;
 use swarm_domain::{Labels, ServiceId, Timestamp};
@@ -132,7 +133,7 @@ pub(crate) fn check(context: &impl AsRef<NodeAlarms>) -> AlarmCheckResult {
     }
     let view = store.as_ref().map(Store::view);
     let facts = HealthInputs { now, local: &diagnostics.local, state: view.as_deref() };
-    let mut tracker = alarms.tracker.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut tracker = alarms.tracker.lock();
     let changes = tracker.update(now, swarm_health::alarms(&facts));
     let raised = tracker.raised();
     // Events are published under the lock, so that two simultaneous checks cannot swap theirs.

@@ -1,12 +1,13 @@
 //! The body of a client's request, which stays unread until the daemon asks for it (`Expect: 100-continue`). Until then the
 //! request can go to another daemon or to the engine, whatever its size, without a copy in memory.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::body::Body;
 use futures::TryStreamExt as _;
 use http::{HeaderValue, Request, header, request};
 use hyper::body::{Body as _, Incoming};
+use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// A request's body; the default is that of a request without one.
@@ -32,12 +33,11 @@ impl DeferredBody {
     }
 
     pub(super) fn is_unread(&self) -> bool {
-        self.0.as_ref().is_none_or(|it| it.lock().unwrap_or_else(PoisonError::into_inner).is_some())
+        self.0.as_ref().is_none_or(|it| it.lock().is_some())
     }
 
     pub(super) fn take(&self) -> Body {
-        let body =
-            self.0.as_ref().and_then(|it| it.lock().unwrap_or_else(PoisonError::into_inner).take());
+        let body = self.0.as_ref().and_then(|it| it.lock().take());
         body.map_or_else(Body::empty, Body::new)
     }
 

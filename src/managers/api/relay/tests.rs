@@ -1,8 +1,7 @@
 //! Tests of the relay with a daemon that fails at chosen points.
 
-use std::sync::Mutex;
-
 use http::Method;
+use parking_lot::Mutex;
 use swarm_env::Env;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -26,7 +25,7 @@ async fn daemon(mut stream: UnixStream, fault: Option<Fault>, handled: Arc<Mutex
         let refusal = format!("HTTP/1.1 503 No\r\n{NOT_HANDLED}: 1\r\ncontent-length: 0\r\n\r\n");
         return stream.write_all(refusal.as_bytes()).await.unwrap();
     }
-    *handled.lock().unwrap() += 1;
+    *handled.lock() += 1;
     let mut body = *b"none";
     if head.contains("expect: 100-continue") {
         stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").await.unwrap();
@@ -47,7 +46,7 @@ async fn only_requests_without_an_effect_are_repeated_and_the_connection_stays_o
     let (next_fault, handled) = (Arc::new(Mutex::new(None)), Arc::new(Mutex::new(0)));
     let (faults, counter, owner) = (Arc::clone(&next_fault), Arc::clone(&handled), scope.clone());
     let connect: DaemonConnector = Box::new(move || {
-        let fault = faults.lock().unwrap().take();
+        let fault = faults.lock().take();
         if fault == Some(Fault::Absent) {
             return Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) });
         }
@@ -65,12 +64,12 @@ async fn only_requests_without_an_effect_are_repeated_and_the_connection_stays_o
         [Fault::CrashBeforeResponse, Fault::CrashInResponse, Fault::Absent, Fault::Stopping]
     {
         for (method, body) in [(Method::GET, ""), (Method::DELETE, ""), (Method::POST, "data")] {
-            *next_fault.lock().unwrap() = Some(fault);
+            *next_fault.lock() = Some(fault);
             let request = Request::builder().method(&method).body(Body::from(body)).unwrap();
             client.ready().await.unwrap();
             let (head, content) = client.send_request(request).await.unwrap().into_parts();
             let content = axum::body::to_bytes(Body::new(content), usize::MAX).await.unwrap();
-            let times = std::mem::take(&mut *handled.lock().unwrap());
+            let times = std::mem::take(&mut *handled.lock());
             assert!(method.is_safe() || times == 1, "{method} {fault:?}: {times} times");
             if method.is_safe() || matches!(fault, Fault::Absent | Fault::Stopping) {
                 assert_eq!(

@@ -69,7 +69,7 @@ async fn every_documented_path_responds_as_described() {
         if order(route) == 1 && !std::mem::replace(&mut has_task, true) {
             let view = api.store().view();
             let task = running(view.service_named("web").unwrap(), 1);
-            *api.logs.usage.lock().unwrap() = (vec![node_usage(&task)], Default::default());
+            *api.logs.usage.lock() = (vec![node_usage(&task)], Default::default());
             put(&api.store(), vec![Object::Task(std::sync::Arc::new(task))]).await;
         }
         // Containers, policies and metrics belong to the service `web`, the registered instance to

@@ -2,13 +2,14 @@
 //! rejection as an outage and none of them retries.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
 use swarm_env::{Clock, Instant, TokenBucket, TokenBucketRate};
 
 use crate::error::Error;
@@ -80,7 +81,7 @@ impl RateLimiters {
         now: Instant,
         action: impl FnOnce(&mut RateLimiter) -> T,
     ) -> T {
-        let mut all = self.by_caller.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.by_caller.lock();
         if all.len() >= MAX_TRACKED_CALLERS {
             all.retain(|_, it| !it.bucket.is_full(now) || Arc::strong_count(&it.streams) > 1);
         }

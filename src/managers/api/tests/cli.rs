@@ -159,7 +159,7 @@ async fn services_and_tasks() {
         has(&cli.good("service ls").await, &["busybox:latest"]);
         let text = cli.good("service inspect --pretty web").await;
         has(&text, &["UpdateStatus:", "rollback_started", "manually requested rollback"]);
-        api.logs.items.lock().unwrap().push(LogItem {
+        api.logs.items.lock().push(LogItem {
             container: String::new(),
             task: running(&web, 1).id,
             node: NodeId::from_bytes(id(1)),
@@ -305,7 +305,7 @@ async fn every_service_option_of_the_docker_cli_is_preserved() {
 async fn alarms_print_like_any_other_event() {
     for client in clients() {
         let api = TestApi::manager().await;
-        api.control.vitals.lock().unwrap().local.degraded =
+        api.control.vitals.lock().local.degraded =
             "cannot run tasks: no container engine".to_owned();
         assert_eq!(api.get("/readyz").await.status, StatusCode::SERVICE_UNAVAILABLE);
         let cli = Cli { client, api: &api };

@@ -27,7 +27,7 @@ async fn mock_engine(
             }
             let head = String::from_utf8(head).unwrap();
             let line = head.lines().next().unwrap().to_owned();
-            seen.lock().unwrap().push(line.clone());
+            seen.lock().push(line.clone());
             let path = line.split(' ').nth(1).unwrap();
             if head.to_lowercase().contains("upgrade: tcp") {
                 let response = "HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n";
@@ -107,7 +107,7 @@ async fn other_paths_are_forwarded_in_a_version_that_the_engine_supports() {
     assert_eq!(response.json(), json!({ "path": "/v1.44/containers/json" }));
     assert_eq!(response.headers.get("api-version").unwrap(), "1.50");
     assert_eq!(api.get("/images/json").await.json(), json!({ "path": "/images/json" }));
-    let asked = seen.lock().unwrap().clone();
+    let asked = seen.lock().clone();
     assert_eq!(asked[1], "GET /v1.44/containers/json?all=1 HTTP/1.1", "{asked:?}");
     let response = api.get("/v1.41/distribution/a/b:c/json").await;
     assert_eq!(response.json(), json!({ "path": "/v1.44/distribution/a/b:c/json" }));
@@ -133,7 +133,7 @@ async fn the_newer_version_is_announced_and_every_engine_gets_its_own() {
         let path = format!("/v{asked}/containers/json");
         assert_eq!(api.get("/v1.44/containers/json").await.json(), json!({ "path": path }));
         // In older versions pruning means all volumes, in newer ones those without names.
-        let last = || seen.lock().unwrap().last().unwrap().clone();
+        let last = || seen.lock().last().unwrap().clone();
         let all = escape(&json!({ "all": {"true": true} }).to_string());
         api.post(&format!("/v1.44/volumes/prune?filters={all}"), &json!({})).await;
         assert_eq!(last().contains(&all), asked != "1.41", "{}", last());
@@ -182,7 +182,7 @@ async fn no_spelling_of_a_path_reaches_the_swarm_mode_of_the_engine() {
             assert!(!response.status.is_success(), "{prefix}/{path}");
         }
     }
-    let seen = seen.lock().unwrap().clone();
+    let seen = seen.lock().clone();
     assert!(!seen.iter().any(|it| it.starts_with("POST")), "{seen:?}");
 }
 
@@ -209,7 +209,7 @@ async fn an_older_engine_connects_a_container_to_one_network_after_the_other() {
     let body = json!({"Image": "a", "NetworkingConfig": {"EndpointsConfig": networks}});
     let created = api.post("/v1.44/containers/create", &body).await;
     assert_eq!(created.json()["path"], "/v1.41/containers/create");
-    let asked = seen.lock().unwrap().clone();
+    let asked = seen.lock().clone();
     assert_eq!(asked.last().unwrap(), "POST /v1.41/networks/other/connect HTTP/1.1");
     let interval = json!({"Image": "a", "Healthcheck": {"StartInterval": 7}});
     let refused = api.post("/v1.44/containers/create", &interval).await;
@@ -238,7 +238,7 @@ async fn prune_keeps_the_bridges_of_cluster_networks() {
     let pruned = async |query: &str| {
         let response = api.post(&format!("/v1.44/networks/prune{query}"), &json!({})).await;
         assert_eq!(response.json(), json!({ "path": "/v1.44/networks/prune" }));
-        let line = seen.lock().unwrap().last().unwrap().clone();
+        let line = seen.lock().last().unwrap().clone();
         let query = line.split([' ', '?']).nth(2).unwrap().to_owned();
         let filters =
             crate::protocol::extract::QueryParams::parse(&query).get("filters").unwrap().to_owned();
@@ -338,7 +338,7 @@ async fn past_events_of_the_engine_are_read_to_their_end_in_the_client_s_version
         let response = api.get("/v1.42/events?since=1&until=2").await;
         assert_eq!(response.json()["Type"], "container", "{range:?}");
         let line = format!("GET /v{asked}/events?since=1&until=2 HTTP/1.1");
-        assert_eq!(seen.lock().unwrap().last(), Some(&line));
+        assert_eq!(seen.lock().last(), Some(&line));
     }
 }
 

@@ -30,15 +30,14 @@ async fn outside_of_a_swarm() {
 #[tokio::test]
 async fn on_a_worker_and_on_managers_that_are_not_there() {
     let api = TestApi::inactive().await;
-    *api.control.state.lock().unwrap() = LocalNodeInfo { is_manager: false, ..active() };
+    *api.control.state.lock() = LocalNodeInfo { is_manager: false, ..active() };
     let text = "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. Please run this command on a manager node or promote the current node to a manager.";
     check(&api, Method::GET, "/services", "", (503, text)).await;
-    *api.control.state.lock().unwrap() =
+    *api.control.state.lock() =
         LocalNodeInfo { participation: LocalNodeState::Starting, ..LocalNodeInfo::default() };
     let text = "The swarm daemon of this node has just started and is not ready yet. Try again in a moment.";
     check(&api, Method::GET, "/services", "", (503, text)).await;
-    *api.control.state.lock().unwrap() =
-        LocalNodeInfo { participation: LocalNodeState::Locked, ..active() };
+    *api.control.state.lock() = LocalNodeInfo { participation: LocalNodeState::Locked, ..active() };
     let text = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to unlock it.";
     check(&api, Method::GET, "/services", "", (503, text)).await;
     let text = "swarm could not be unlocked: invalid key provided";

@@ -24,7 +24,7 @@ fn write(api: &TestApi, task: &Task, second: u64, stream: LogStream, text: &str)
         at,
         data,
     };
-    api.logs.items.lock().unwrap().push(item);
+    api.logs.items.lock().push(item);
 }
 
 /// The payloads of the response's frames, joined.

@@ -32,7 +32,7 @@ fn item(task: &Task, second: u64, data: impl Into<Bytes>) -> LogItem {
 }
 
 fn write(api: &TestApi, task: &Task, second: u64, data: impl Into<Bytes>) {
-    api.logs.items.lock().unwrap().push(item(task, second, data));
+    api.logs.items.lock().push(item(task, second, data));
 }
 
 /// Summarizes each event of a response: a line by its text, and a notice by its message.
@@ -83,7 +83,7 @@ async fn the_logs_of_a_stack_are_merged_by_time_with_ended_tasks_and_sidecars() 
     write(&api, &blog, 2, "of another stack\n");
     let sidecar = item(&db, 3, "shipped\n");
     let sidecar = LogItem { container: "shipper".into(), stream: LogStream::Stderr, ..sidecar };
-    api.logs.items.lock().unwrap().push(sidecar);
+    api.logs.items.lock().push(sidecar);
     assert_eq!(read(&api, "stack=shop").await, ["crashed", "shipped", "started", "(all)"]);
     assert_eq!(read(&api, "stack=shop&tail=2").await, ["shipped", "started", "(more)"]);
     assert_eq!(read(&api, "stack=shop&tail=2&until=2.9").await, ["crashed", "(all)"]);
@@ -110,7 +110,7 @@ async fn a_search_is_plain_text_ignores_case_and_is_sent_to_the_nodes_with_a_lim
     write(&api, &web, 4, "ärger (axb)\n");
     let found = read(&api, "stack=shop&search=%C3%A4rger+(a.b&tail=2&stream=stdout&since=1").await;
     assert_eq!(found, ["ÄRGER (A.B) again", "ärger (a.b) at last", "(more)"]);
-    let (_, asked) = api.logs.asked.lock().unwrap().pop().unwrap();
+    let (_, asked) = api.logs.asked.lock().pop().unwrap();
     assert_eq!(asked.filter.pattern.unwrap().as_str(), r"(?i)ärger \(a\.b");
     assert_eq!((asked.tail, asked.filter.last), (Some(200_000), Some(3)));
     assert_eq!(
@@ -144,7 +144,7 @@ async fn following_repeats_no_line_includes_new_tasks_and_ends_with_the_task() {
     write(&api, &second, 2, "new task\n");
     put(&api.store(), vec![Object::Task(Arc::new(second.clone()))]).await;
     assert_next(&mut body, &["new task"]).await;
-    let subscription = api.logs.open.lock().unwrap()[0].clone();
+    let subscription = api.logs.open.lock()[0].clone();
     subscription.send(item(&web, 3, "after\n")).await.unwrap();
     assert_next(&mut body, &["after"]).await;
     drop(body);
@@ -171,7 +171,7 @@ async fn a_lost_node_is_reported_and_its_logs_continue_when_it_returns() {
     put(&api.store(), vec![Object::Node(Arc::new(node(2, Role::Worker)))]).await;
     assert_next(&mut body, &["(vm2 responds)", "db"]).await;
     let warning = LogItem { stream: LogStream::Warning, ..item(&web, 3, "no log driver\n") };
-    api.logs.items.lock().unwrap().push(warning);
+    api.logs.items.lock().push(warning);
     assert_eq!(read(&api, "service=shop_web").await, ["no log driver", "web", "(all)"]);
 }
 

@@ -35,7 +35,7 @@ impl TestApi {
     /// Serves the API of a healthy first manager of a cluster.
     async fn healthy() -> Self {
         let api = Self::manager().await;
-        *api.control.vitals.lock().unwrap() = healthy_diagnostics();
+        *api.control.vitals.lock() = healthy_diagnostics();
         api
     }
 
@@ -47,12 +47,12 @@ impl TestApi {
     }
 
     fn change(&self, change: impl FnOnce(&mut NodeDiagnostics)) {
-        change(&mut self.control.vitals.lock().unwrap());
+        change(&mut self.control.vitals.lock());
     }
 
     fn set(&self, participation: LocalNodeState, error: &str) {
         let error = error.to_owned();
-        *self.control.state.lock().unwrap() = LocalNodeInfo { participation, error, ..active() };
+        *self.control.state.lock() = LocalNodeInfo { participation, error, ..active() };
     }
 
     async fn ready(&self) -> (u16, String) {
@@ -84,7 +84,7 @@ async fn readiness_says_what_is_missing_in_each_state() {
     assert_eq!(api.ready().await, not("the raft data in /x is damaged"));
     api.set(LocalNodeState::Active, "");
     assert_eq!(api.ready().await, not("the manager is starting"));
-    *api.control.state.lock().unwrap() = LocalNodeInfo { is_manager: false, ..active() };
+    *api.control.state.lock() = LocalNodeInfo { is_manager: false, ..active() };
     assert_eq!(api.ready().await, ok("ok: worker"));
     api.change(|vitals| vitals.local.is_connected = Some(false));
     assert_eq!(api.ready().await, not("the node has no session with a manager"));
@@ -118,7 +118,7 @@ async fn metrics_are_valid_in_every_state() {
     let alarm = locked.iter().find(|metric| metric.name == "swarm_alarm").unwrap();
     let labels = [("name", "manager-locked"), ("severity", "critical")];
     assert_eq!(alarm.value(&labels), Some(1.0));
-    *api.control.state.lock().unwrap() = LocalNodeInfo { is_manager: false, ..active() };
+    *api.control.state.lock() = LocalNodeInfo { is_manager: false, ..active() };
     let worker = api.page().await;
     assert!(worker.iter().any(|metric| metric.name == "swarm_dns_query_duration_seconds"));
     assert!(worker.iter().all(|metric| metric.name != "swarm_nodes"));

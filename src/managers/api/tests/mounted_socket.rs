@@ -17,7 +17,7 @@ fn container(id_digit: &str, name: &str) -> CallingContainer {
 impl TestApi {
     pub(crate) async fn worker() -> Self {
         let api = Self::inactive().await;
-        *api.control.state.lock().unwrap() = LocalNodeInfo { is_manager: false, ..active() };
+        *api.control.state.lock() = LocalNodeInfo { is_manager: false, ..active() };
         api
     }
 
@@ -96,7 +96,7 @@ async fn requests_for_the_containers_of_other_nodes_end_at_the_local_engine() {
         vec![Object::Node(Arc::new(node(2, Role::Worker))), Object::Task(Arc::new(task))],
     )
     .await;
-    let is_local = |call: &str| seen.lock().unwrap().iter().any(|it| it.starts_with(call));
+    let is_local = |call: &str| seen.lock().iter().any(|it| it.starts_with(call));
     api.get(&format!("/containers/{slot}/archive")).await;
     assert!(!is_local("GET /containers/"), "root's request goes to the task's node");
     let reads =

@@ -207,7 +207,7 @@ async fn nodes_with_the_same_name_keep_their_own_alarms_and_usage() {
         disk: Some(disk),
         ..NodeUsage::default()
     };
-    api.logs.usage.lock().unwrap().0 = vec![NodeUsage { directories, ..usage(1) }, usage(2)];
+    api.logs.usage.lock().0 = vec![NodeUsage { directories, ..usage(1) }, usage(2)];
 
     let nodes = api.get("/x/v1/nodes").await.json();
     assert_eq!(

@@ -50,7 +50,7 @@ async fn write_request_completes_after_the_client_disconnects() {
     let clock = Env::system().clock;
     let steps = async |count: u32| {
         let reached = async {
-            while *api.control.followed.lock().unwrap() < count {
+            while *api.control.followed.lock() < count {
                 clock.sleep(Duration::from_millis(1)).await;
             }
         };

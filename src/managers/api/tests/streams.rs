@@ -103,7 +103,7 @@ async fn logs_are_framed_with_what_the_cli_needs() {
     let api = TestApi::manager().await;
     let web = api.web().await;
     put(&api.store(), vec![Object::Task(Arc::new(running(&web, 1)))]).await;
-    api.logs.items.lock().unwrap().extend([
+    api.logs.items.lock().extend([
         item(&web, 1, LogStream::Stdout, "hello\n"),
         item(&web, 1, LogStream::Stderr, "no newline"),
         item(&web, 1, LogStream::Warning, "node vm2 is down\n"),
@@ -116,7 +116,7 @@ async fn logs_are_framed_with_what_the_cli_needs() {
         frame(2, "warning: node vm2 is down\n"),
     ];
     assert_eq!(plain.bytes, [expected.concat(), frame(3, INCOMPLETE)].concat());
-    let (tasks, options) = api.logs.asked.lock().unwrap().pop().unwrap();
+    let (tasks, options) = api.logs.asked.lock().pop().unwrap();
     assert_eq!(tasks, [running(&web, 1).id]);
     let since = Some(Timestamp(5_500_000_000));
     assert_eq!(options, ServiceLogOptions { tail: Some(7), since, ..ServiceLogOptions::default() });
@@ -151,7 +151,7 @@ async fn logs_come_in_the_order_of_time_over_all_tasks() {
         [(1, 1, "a\n"), (1, 4, "d\n"), (2, 2, "b\n"), (2, 5, "e\n"), (3, 3, "c\n")]
     {
         let item = item(&web, number, LogStream::Stdout, text);
-        api.logs.items.lock().unwrap().push(LogItem { at: Timestamp(at), ..item });
+        api.logs.items.lock().push(LogItem { at: Timestamp(at), ..item });
     }
     let response = api.get("/services/web/logs?stdout=1").await;
     let expected = ["a\n", "b\n", "c\n", "d\n", "e\n"].map(|text| frame(1, text)).concat();
@@ -165,7 +165,7 @@ async fn a_follower_of_a_service_follows_its_new_tasks() {
     put(&api.store(), vec![Object::Task(Arc::new(running(&web, 1)))]).await;
     let items =
         [item(&web, 1, LogStream::Stdout, "first\n"), item(&web, 2, LogStream::Stdout, "second\n")];
-    api.logs.items.lock().unwrap().extend(items);
+    api.logs.items.lock().extend(items);
     let request = Request::get("/services/web/logs?stdout=1&follow=1&tail=3");
     let mut body = api.send(request.body(Body::empty()).unwrap()).await.into_body();
     let next = async |body: &mut hyper::body::Incoming| {
@@ -174,7 +174,7 @@ async fn a_follower_of_a_service_follows_its_new_tasks() {
     assert_eq!(next(&mut body).await, frame(1, "first\n"));
     put(&api.store(), vec![Object::Task(Arc::new(running(&web, 2)))]).await;
     assert_eq!(next(&mut body).await, frame(1, "second\n"));
-    let asked = api.logs.asked.lock().unwrap().clone();
+    let asked = api.logs.asked.lock().clone();
     assert_eq!(asked.len(), 2, "each task is subscribed once");
     assert_eq!(asked[1].1.tail, None, "a new task from its beginning");
 }
@@ -185,7 +185,7 @@ async fn following_unreadable_logs_warns_and_ends_the_stream() {
     let web = api.web().await;
     put(&api.store(), vec![Object::Task(Arc::new(running(&web, 1)))]).await;
     let reason = "configured logging driver does not support reading\n";
-    api.logs.items.lock().unwrap().push(item(&web, 1, LogStream::Warning, reason));
+    api.logs.items.lock().push(item(&web, 1, LogStream::Warning, reason));
     let following = api.get("/services/web/logs?stdout=1&follow=1");
     let response = api.control.env.clock.timeout(Duration::from_secs(10), following).await;
     let response = response.expect("it never ends");
@@ -225,12 +225,12 @@ async fn a_terminal_s_output_is_not_framed() {
     assert_eq!(api.post("/services/create", &body).await.status, StatusCode::CREATED);
     let web = Arc::clone(api.store().view().service_named("web").unwrap());
     put(&api.store(), vec![Object::Task(Arc::new(running(&web, 1)))]).await;
-    api.logs.items.lock().unwrap().push(item(&web, 1, LogStream::Stdout, "raw\r\n"));
+    api.logs.items.lock().push(item(&web, 1, LogStream::Stdout, "raw\r\n"));
     let response = api.get("/services/web/logs?stdout=1").await;
     assert_eq!(response.bytes, "raw\r\n");
     assert_eq!(response.headers["content-type"], "application/vnd.docker.raw-stream");
     // Without frames, only an aborted response can say that output is missing.
-    api.logs.items.lock().unwrap().push(item(&web, 1, LogStream::Warning, "node vm2 is down"));
+    api.logs.items.lock().push(item(&web, 1, LogStream::Warning, "node vm2 is down"));
     let request = Request::get("/services/web/logs?stdout=1").body(Body::empty()).unwrap();
     api.send(request).await.into_body().collect().await.unwrap_err();
 }

@@ -10,7 +10,7 @@ async fn init_takes_what_the_cli_sends() {
     let response = api.post("/v1.41/swarm/init", &sample("POST swarm/init (CLI)")).await;
     assert_eq!(response.status, StatusCode::OK, "{}", response.message());
     assert_eq!(response.json(), json!(NodeId::from_bytes(id(1)).to_string()));
-    let request = api.control.init.lock().unwrap().clone().unwrap();
+    let request = api.control.init.lock().clone().unwrap();
     assert_eq!(request.listen_addr, "0.0.0.0:2377");
     assert_eq!(request.advertise_addr, "10.77.0.1");
     assert_eq!(request.subnet_size, 24);
@@ -35,7 +35,7 @@ async fn force_new_cluster_applies_the_given_settings() {
     assert_eq!(response.status, StatusCode::OK, "{}", response.message());
     let key = api.get("/swarm/unlockkey").await.json()["UnlockKey"].clone();
     assert!(key.as_str().unwrap().starts_with("SWMKEY-1-"), "{key}");
-    assert_eq!(*api.control.followed.lock().unwrap(), 1, "this manager is locked at once");
+    assert_eq!(*api.control.followed.lock(), 1, "this manager is locked at once");
     let shown = api.get("/swarm").await.json();
     assert_eq!(shown["Spec"]["Orchestration"]["TaskHistoryRetentionLimit"], 2);
     assert_eq!(shown["Spec"]["CAConfig"], bench_default()["CAConfig"], "a default is no wish");
@@ -52,7 +52,7 @@ async fn join_and_leave_reach_the_daemon() {
     let body = json!({"ListenAddr": "0.0.0.0:2377", "AdvertiseAddr": "", "DataPathAddr": "",
         "RemoteAddrs": ["10.77.0.1:2377"], "JoinToken": "SWMTKN-1-x", "Availability": "drain"});
     assert_eq!(api.post("/v1.41/swarm/join", &body).await.status, StatusCode::OK);
-    let request = api.control.join.lock().unwrap().clone().unwrap();
+    let request = api.control.join.lock().clone().unwrap();
     assert_eq!(request.token, "SWMTKN-1-x");
     assert_eq!(request.availability, swarm_domain::node::Availability::Drain);
     let info = api.get("/info").await.json();
@@ -178,7 +178,7 @@ async fn unlock_key_is_shown_rotated_and_removed() {
     let second = update(true, "&rotateManagerUnlockKey=true").await;
     assert!(second.starts_with("SWMKEY-1-") && second != first);
     assert_eq!(update(false, "").await, "");
-    assert_eq!(*api.control.followed.lock().unwrap(), 5, "the manager asked is locked at once");
+    assert_eq!(*api.control.followed.lock(), 5, "the manager asked is locked at once");
     let whole = api.get("/swarm").await.json().to_string();
     assert!(!whole.contains("SWMKEY"), "only asked for is the key shown");
 }
@@ -204,7 +204,7 @@ async fn ping_version_and_health_always_respond() {
     assert_eq!(api.get("/readyz").await.status, StatusCode::OK);
     let ping = TestApi::manager().await.get("/_ping").await;
     assert_eq!(ping.headers.get("swarm").unwrap(), "active/manager");
-    *api.control.state.lock().unwrap() =
+    *api.control.state.lock() =
         LocalNodeInfo { participation: LocalNodeState::Pending, ..active() };
     assert_eq!(api.get("/readyz").await.status, StatusCode::SERVICE_UNAVAILABLE);
 }

@@ -25,19 +25,19 @@ async fn usage_is_shown_by_node_and_task_and_lists_unresponsive_nodes() {
         tasks: ids.iter().map(|task| (*task, used(7))).collect(),
         ..NodeUsage::default()
     };
-    api.logs.usage.lock().unwrap().0 = vec![reading];
+    api.logs.usage.lock().0 = vec![reading];
     let shown = api.get("/x/v1/usage").await.json();
     let at = |path: &str| shown.pointer(path).cloned().unwrap_or_default();
     assert_eq!(at("/Nodes/0/Usage/0/NanoCPUs"), 9);
     assert_eq!(at("/Tasks/1/Usage/0/MemoryBytes"), 1 << 20);
     assert_eq!((at("/Tasks/0/Name"), at("/Tasks/0/Service")), ("web.1".into(), "web".into()));
     assert_eq!(at("/Silent").as_array().unwrap().len(), 1);
-    assert!(api.logs.usage.lock().unwrap().1.tasks.is_empty(), "all were asked");
+    assert!(api.logs.usage.lock().1.tasks.is_empty(), "all were asked");
 
     // The client asks for the tasks of one service, and for the past.
     let shown = api.get("/x/v1/usage?service=web&since=1795241000&step=60").await.json();
     assert_eq!(shown["Silent"], json!([]), "nobody asked the other node");
-    let query = api.logs.usage.lock().unwrap().1.clone();
+    let query = api.logs.usage.lock().1.clone();
     assert_eq!((query.tasks, query.step), (ids, Duration::from_secs(60)));
     assert_eq!(query.since, Some(Timestamp(1_795_241_000_000_000_000)));
     let none = api.get("/x/v1/usage?service=nope").await;

@@ -28,7 +28,7 @@ async fn series_of_a_service_adds_up_the_nodes_and_marks_its_updates() {
     let times: Vec<u64> = serde_json::from_value(empty["Times"].clone()).unwrap();
     assert_eq!((times.len(), &empty["CPUs"][9]), (180, &Value::Null));
     assert_eq!(empty["Changes"][0]["Text"], "Created");
-    let query = api.logs.usage.lock().unwrap().1.clone();
+    let query = api.logs.usage.lock().1.clone();
     assert_eq!((query.service, query.step.as_secs()), (Some(service.id), 120));
 
     let of_node = |number, series| NodeUsage {
@@ -36,7 +36,7 @@ async fn series_of_a_service_adds_up_the_nodes_and_marks_its_updates() {
         series,
         ..NodeUsage::default()
     };
-    api.logs.usage.lock().unwrap().0 = vec![
+    api.logs.usage.lock().0 = vec![
         of_node(1, vec![point(times[9], 1), point(times[10], 2)]),
         of_node(2, vec![point(times[9], 1)]),
     ];

@@ -34,7 +34,7 @@ async fn manager_with_engine() -> (TestApi, Arc<Mutex<Vec<Value>>>) {
             };
             let volume =
                 json!({"Options": request["DriverOpts"], "Labels": request["Labels"]}).to_string();
-            seen.lock().unwrap().push(request);
+            seen.lock().push(request);
             let response =
                 format!("HTTP/1.1 201 Created\r\nContent-Length: {}\r\n\r\n{volume}", volume.len());
             stream.write_all(response.as_bytes()).await.unwrap();
@@ -79,7 +79,7 @@ async fn only_a_chosen_node_gets_a_claim_and_repeating_changes_nothing() {
             json!({"Nodes": ["vm"], "Warnings": []})
         );
     }
-    assert_eq!((api.store().view().claims.len(), requests.lock().unwrap().len()), (1, 2));
+    assert_eq!((api.store().view().claims.len(), requests.lock().len()), (1, 2));
     let listed = api.get("/x/v1/volumes?volume=vm/data").await.json();
     assert_eq!((&listed["Services"], &listed["Standing"]), (&json!([]), &json!("current")));
     let second = create(&api, "data", json!({"Node": "vm2"})).await.message();
@@ -110,7 +110,7 @@ async fn existing_or_lost_data_is_never_replaced_by_an_empty_volume() {
         let message = create(&api, name, body).await.message();
         assert!(message.contains(reason), "{name}: {message}");
     }
-    assert_eq!(requests.lock().unwrap().len(), 0);
+    assert_eq!(requests.lock().len(), 0);
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn a_share_is_created_on_all_nodes_and_a_node_that_is_down_is_an_error() {
         message.starts_with("cannot create volume files on vm2: the node is down; "),
         "{message}"
     );
-    assert_eq!(requests.lock().unwrap()[0]["DriverOpts"], nfs()["DriverOpts"]);
+    assert_eq!(requests.lock()[0]["DriverOpts"], nfs()["DriverOpts"]);
 }
 
 #[tokio::test]
@@ -146,5 +146,5 @@ async fn the_policy_and_the_callers_role_limit_the_volume() {
         let response = api.remote_request(&anna, Method::POST, &path, &body).await;
         assert_eq!(response.status, status, "{name}: {response:?}");
     }
-    assert_eq!(requests.lock().unwrap().len(), 2);
+    assert_eq!(requests.lock().len(), 2);
 }

@@ -1,7 +1,9 @@
 //! The output of a running deployment from git, to which its process and its builds write.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The size of the lines that are kept, in bytes. They are replicated every few seconds.
 const MAX_BYTES: usize = 16 << 10;
@@ -27,7 +29,7 @@ fn bounded(line: &str) -> String {
 
 impl GitDeployOutput {
     fn lock(&self) -> MutexGuard<'_, OutputTail> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Appends the lines of a text.

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use swarm_domain::Timestamp;
 use swarm_domain::access::{
     AccessSpec, AuthenticationError, DiscoveryDocument, FederatedIdentity, IdentityProvider,
@@ -80,7 +81,7 @@ struct IssuerCacheEntry {
 
 impl IssuerCacheEntry {
     fn metadata(&self) -> Arc<IssuerMetadata> {
-        Arc::clone(&self.metadata.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.metadata.lock())
     }
 }
 
@@ -90,7 +91,7 @@ pub struct IssuerCache(Arc<Mutex<BTreeMap<String, Arc<IssuerCacheEntry>>>>);
 
 impl IssuerCache {
     fn entry(&self, issuer: &str) -> Arc<IssuerCacheEntry> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         Arc::clone(all.entry(issuer.to_owned()).or_default())
     }
 }
@@ -131,7 +132,7 @@ impl App {
                 ..(*last).clone()
             },
         };
-        *known.metadata.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(metadata);
+        *known.metadata.lock() = Arc::new(metadata);
         fetched.map(|_| ())
     }
 

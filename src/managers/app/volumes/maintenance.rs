@@ -5,9 +5,10 @@
 //! the volume's tasks and starts no new ones.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_dispatcher::VolumeCopyRole;
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::claim::{MaintenanceOperation, SupersededCopy, VolumeMaintenance};
@@ -39,7 +40,7 @@ impl VolumeLocks {
     /// Locks some volumes of a node; `None` if one of them is locked.
     pub fn lock(&self, node: NodeId, volumes: &[String]) -> Option<VolumeLock> {
         let copies: Vec<_> = volumes.iter().map(|it| (node, it.clone())).collect();
-        let mut locked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locked = self.0.lock();
         if copies.iter().any(|it| locked.contains(it)) {
             return None;
         }
@@ -50,7 +51,7 @@ impl VolumeLocks {
 
 impl Drop for VolumeLock {
     fn drop(&mut self) {
-        let mut locked = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locked = self.all.0.lock();
         locked.retain(|it| !self.copies.contains(it));
     }
 }

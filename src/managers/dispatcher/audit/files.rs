@@ -9,8 +9,9 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use swarm_domain::Timestamp;
 use swarm_domain::access::audit::{AuditLimits, AuditRecord};
@@ -82,7 +83,7 @@ impl AuditFiles {
 
     fn lock(&self) -> MutexGuard<'_, Option<AuditTail>> {
         // A panic of another lock holder may have left half a batch, which the next start detects.
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tail.lock()
     }
 
     /// Lists all audit log files, oldest first.

@@ -4,8 +4,9 @@
 //! few large transfers at a time, so the number of sources multiplies with every round while many nodes wait.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::NodeId;
 use swarm_domain::cluster_image::blob_store::{BLOB_CACHE_LIFETIME, SMALL_BLOB_BYTES};
 use swarm_domain::cluster_image::{BlobDescriptor, ContentDigest};
@@ -41,7 +42,7 @@ pub(super) struct BlobTransferPermit {
 
 impl BlobSources {
     fn table(&self) -> MutexGuard<'_, SourceTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Records that a node has fetched a blob, and forgets the copies that have expired.

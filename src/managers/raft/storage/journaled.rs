@@ -14,10 +14,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::{Condvar, Mutex};
 use swarm_env::disk::{LogCompletenessCheck, OpenError, RaftLogRecord, RaftLogStorageBackend};
 use swarm_env::files;
 
@@ -245,12 +246,8 @@ struct DatabaseWriteQueueState {
 }
 
 impl PendingChangeQueue {
-    fn state(&self) -> MutexGuard<'_, DatabaseWriteQueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change(&self, change: impl FnOnce(&mut DatabaseWriteQueueState)) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let was_idle = state.pending.is_empty();
         change(&mut state);
         if was_idle || state.is_closed {
@@ -263,14 +260,15 @@ impl PendingChangeQueue {
     fn next(&self) -> Option<PendingDatabaseChanges> {
         let is_idle =
             |state: &mut DatabaseWriteQueueState| state.pending.is_empty() && !state.is_closed;
-        let state = self.changed.wait_while(self.state(), is_idle);
-        let pending = std::mem::take(&mut state.unwrap_or_else(PoisonError::into_inner).pending);
+        let mut state = self.state.lock();
+        self.changed.wait_while(&mut state, is_idle);
+        let pending = std::mem::take(&mut state.pending);
         (!pending.is_empty()).then_some(pending)
     }
 
     fn wait_between_batches(&self) {
         let is_open = |state: &mut DatabaseWriteQueueState| !state.is_closed;
-        drop(self.changed.wait_timeout_while(self.state(), BATCH_INTERVAL, is_open));
+        self.changed.wait_while_for(&mut self.state.lock(), is_open, BATCH_INTERVAL);
     }
 }
 

@@ -21,9 +21,10 @@ use std::io::{self, Write as _};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use nix::fcntl::{Flock, FlockArg};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use swarm_env::disk::{OpenError, RaftLogRecord, RaftLogStorageBackend};
 use swarm_env::{Entropy, OsEntropy, files};
 
@@ -103,15 +104,15 @@ impl SegmentedLogStorage {
     }
 
     fn writer(&self) -> MutexGuard<'_, ActiveSegment> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.writer.lock()
     }
 
     fn index(&self) -> RwLockReadGuard<'_, SegmentIndex> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner)
+        self.index.read()
     }
 
     fn index_mut(&self) -> RwLockWriteGuard<'_, SegmentIndex> {
-        self.index.write().unwrap_or_else(PoisonError::into_inner)
+        self.index.write()
     }
 
     /// Appends a frame (one checksummed change) to the active segment file, and applies its change to the in-memory

@@ -12,8 +12,9 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::panic::PanicHookInfo;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_env::disk::{MAX_RECORD_BYTES, OpenError, RaftLogRecord, RaftLogStorageBackend};
 use swarm_env::files;
 
@@ -209,7 +210,7 @@ const PROBE_THREAD_NAME: &str = "raft-probe";
 static RUNNING_PROBE: Mutex<Weak<DatabaseOpenResultSender>> = Mutex::new(Weak::new());
 
 fn probe() -> MutexGuard<'static, Weak<DatabaseOpenResultSender>> {
-    RUNNING_PROBE.lock().unwrap_or_else(PoisonError::into_inner)
+    RUNNING_PROBE.lock()
 }
 
 /// Handles a panic that occurs while [`open_probed`] checks a sled database for corruption, by turning the panic into an

@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use swarm_wire::manager::{ProposeReply, ProposeRequest};
 use tokio::sync::watch;
 
@@ -27,21 +28,21 @@ pub(super) struct Net {
 
 impl Net {
     pub(super) fn add(&self, addr: SocketAddr, inbound: InboundRpcHandler) {
-        self.members.lock().unwrap().insert(addr, inbound);
+        self.members.lock().insert(addr, inbound);
         self.changes.send_modify(|count| *count += 1);
     }
 
     pub(super) fn remove(&self, addr: SocketAddr) {
-        self.members.lock().unwrap().remove(&addr);
+        self.members.lock().remove(&addr);
         self.changes.send_modify(|count| *count += 1);
     }
 
     pub(super) fn cut(&self, addr: SocketAddr) {
-        self.cut.lock().unwrap().insert(addr);
+        self.cut.lock().insert(addr);
     }
 
     pub(super) fn heal(&self, addr: SocketAddr) {
-        self.cut.lock().unwrap().remove(&addr);
+        self.cut.lock().remove(&addr);
     }
 
     pub(super) fn link(self: &Arc<Self>, from: SocketAddr) -> Arc<dyn PeerTransport> {
@@ -58,14 +59,14 @@ struct MemoryTransport {
 impl MemoryTransport {
     async fn find(&self, to: RaftPeer, limit: Duration) -> Result<InboundRpcHandler, PeerError> {
         let is_cut = {
-            let cut = self.net.cut.lock().unwrap();
+            let cut = self.net.cut.lock();
             cut.contains(&to.addr) || cut.contains(&self.from)
         };
         if is_cut {
             swarm_env::Env::system().clock.sleep(limit).await;
             return Err(PeerError::Timeout);
         }
-        let inbound = self.net.members.lock().unwrap().get(&to.addr).cloned();
+        let inbound = self.net.members.lock().get(&to.addr).cloned();
         let inbound = inbound
             .ok_or_else(|| PeerError::Unreachable { addr: to.addr, reason: "refused".into() })?;
         inbound.check_target(to.id)?;
@@ -136,7 +137,7 @@ impl PeerTransport for MemoryTransport {
         let mut stood = false;
         loop {
             changes.borrow_and_update();
-            let stands = self.net.members.lock().unwrap().contains_key(&to.addr);
+            let stands = self.net.members.lock().contains_key(&to.addr);
             if stood && !stands {
                 return;
             }

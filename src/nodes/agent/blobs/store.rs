@@ -13,9 +13,9 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use parking_lot::Mutex;
 use swarm_domain::cluster_image::blob_store::{
     BLOB_CACHE_LIFETIME, BlobReceipt, BlobStoreError, BlobSweep, BlobSweepOutcome,
     BlobUploadProgress,
@@ -99,7 +99,7 @@ impl BlobStore {
         digest: ContentDigest,
         retention: BlobRetention,
     ) -> io::Result<()> {
-        let _names = self.lock_names();
+        let _names = self.names.lock();
         self.touch(partial)?;
         fs::rename(partial, self.blob_path(retention, digest))?;
         files::sync_dir(&self.root.join(retention.directory()))
@@ -135,7 +135,7 @@ impl BlobStore {
 
     /// Makes this node a holder of a blob that it has, and resets the blob's age. Returns whether the node has the blob.
     pub(super) fn hold(&self, blob: BlobDescriptor) -> Result<bool, BlobStoreError> {
-        let _names = self.lock_names();
+        let _names = self.names.lock();
         let held = self.blob_path(BlobRetention::Held, blob.digest);
         if !self.has(BlobRetention::Held, blob) {
             if !self.has(BlobRetention::Cached, blob) {
@@ -150,7 +150,7 @@ impl BlobStore {
 
     /// Opens a blob without verifying it; `None` if this node has no file of the blob's size.
     pub(super) fn open(&self, blob: BlobDescriptor) -> Result<Option<File>, BlobStoreError> {
-        let _names = self.lock_names();
+        let _names = self.names.lock();
         let found = [BlobRetention::Held, BlobRetention::Cached];
         let Some(retention) = found.into_iter().find(|it| self.has(*it, blob)) else {
             return Ok(None);
@@ -173,7 +173,7 @@ impl BlobStore {
             return Ok(Some(file));
         }
         tracing::warn!(blob = %blob.digest, "deleting a damaged blob");
-        let _names = self.lock_names();
+        let _names = self.names.lock();
         files::remove(&self.blob_path(BlobRetention::Held, blob.digest))?;
         files::remove(&self.blob_path(BlobRetention::Cached, blob.digest))?;
         Ok(None)
@@ -189,7 +189,7 @@ impl BlobStore {
 
     /// Removes the held blobs that a sweep does not keep, with their receipts.
     pub(super) fn sweep(&self, sweep: &BlobSweep) -> Result<BlobSweepOutcome, BlobStoreError> {
-        let _names = self.lock_names();
+        let _names = self.names.lock();
         let mut outcome = BlobSweepOutcome::default();
         for file in self.list(BlobRetention::Held.directory(), "")? {
             if file.digest.is_some_and(|digest| sweep.keep_blobs.contains(&digest)) {
@@ -212,7 +212,7 @@ impl BlobStore {
 
     /// Removes the cached blobs and partial files that have expired. Returns the number of those that remain.
     pub(super) fn remove_expired(&self) -> Result<usize, BlobStoreError> {
-        let _names = self.lock_names();
+        let _names = self.names.lock();
         let cached = (BlobRetention::Cached.directory(), BLOB_CACHE_LIFETIME);
         let mut remaining = 0;
         for (directory, lifetime) in [(PARTIAL, PARTIAL_LIFETIME), cached] {
@@ -225,10 +225,6 @@ impl BlobStore {
             }
         }
         Ok(remaining)
-    }
-
-    fn lock_names(&self) -> MutexGuard<'_, ()> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn blob_path(&self, retention: BlobRetention, digest: ContentDigest) -> PathBuf {

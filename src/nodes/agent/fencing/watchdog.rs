@@ -26,10 +26,10 @@ mod table;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use swarm_domain::TaskId;
 use swarm_domain::volume::lease::FencingMode;
@@ -165,7 +165,7 @@ impl LeaseWatchdog {
     }
 
     fn state(&self) -> MutexGuard<'_, WatchdogState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn enforce(&self) {

@@ -3,9 +3,9 @@
 //! Leaving a manager that hangs saves the node's lease. But if all managers are overloaded, every new session adds to their
 //! load, and the agent had better stay.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_env::Instant;
 
 /// How long a slow session is remembered.
@@ -26,7 +26,7 @@ struct History {
 
 impl SlowSessions {
     fn recent(&self, now: Instant) -> MutexGuard<'_, History> {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if now.since(known.last_ended_at) > MEMORY {
             known.count = 0;
         }

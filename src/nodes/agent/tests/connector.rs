@@ -48,13 +48,13 @@ async fn session_migrates_from_local_manager_once_another_exists() {
 #[tokio::test]
 async fn session_does_not_migrate_to_an_unresponsive_manager() {
     let world = TestNode::new();
-    *world.refused.who.lock().unwrap() = Some(addr(OTHER));
+    *world.refused.who.lock() = Some(addr(OTHER));
     let mut life = world.start().await;
     let own = life.manager().await;
     send_managers(&own, &[OWN, OTHER]).await;
     world.until("it is asked", || world.refused.asked.load(Ordering::Relaxed) > 2).await;
     assert!(!own.peer.from.is_closed(), "an agent left the only manager that there is");
-    *world.refused.who.lock().unwrap() = None;
+    *world.refused.who.lock() = None;
     let other = life.manager().await;
     assert_eq!(other.peer.addr, addr(OTHER));
     own.left(&world.env).await;
@@ -65,7 +65,7 @@ async fn session_does_not_migrate_to_an_unresponsive_manager() {
 async fn unresponsive_managers_do_not_delay_other_attempts() {
     let silent = ["10.9.9.3:2377", "10.9.9.4:2377", "10.9.9.5:2377"];
     let world = TestNode::new();
-    *world.refused.silent.lock().unwrap() = silent.map(addr).to_vec();
+    *world.refused.silent.lock() = silent.map(addr).to_vec();
     let mut life = world.start().await;
     let own = life.manager().await;
     send_managers(&own, &[silent[0], OWN, silent[1], OTHER, silent[2]]).await;

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::{AssignmentSet, NodeId, Position, TaskId, TaskState, TaskStatus};
 use swarm_env::{AsyncTaskScope, Env};
@@ -62,7 +63,7 @@ pub(super) struct Output {
 impl Output {
     pub(super) fn read(&self) -> mpsc::Receiver<LogMessage> {
         let (reader, lines) = mpsc::channel(16);
-        *self.reader.lock().unwrap() = Some(reader);
+        *self.reader.lock() = Some(reader);
         lines
     }
 }
@@ -78,11 +79,11 @@ pub(super) struct UnavailableManagers {
 #[async_trait]
 impl ManagerLink for FakeLink {
     async fn open(&self, addr: SocketAddr) -> Result<AgentSessionStreams, LinkError> {
-        if *self.refused.who.lock().unwrap() == Some(addr) {
+        if *self.refused.who.lock() == Some(addr) {
             self.refused.asked.fetch_add(1, Ordering::Relaxed);
             return Err(LinkError::Unreachable { addr, reason: "refused".to_owned() });
         }
-        if self.refused.silent.lock().unwrap().contains(&addr) {
+        if self.refused.silent.lock().contains(&addr) {
             std::future::pending::<()>().await;
         }
         let (outgoing, from) = mpsc::channel(1024);
@@ -94,7 +95,7 @@ impl ManagerLink for FakeLink {
 
     async fn publish_logs(&self, addr: SocketAddr) -> Result<mpsc::Sender<LogMessage>, LinkError> {
         self.output.asked.fetch_add(1, Ordering::Relaxed);
-        let reader = self.output.reader.lock().unwrap().clone();
+        let reader = self.output.reader.lock().clone();
         reader.ok_or_else(|| LinkError::Unreachable { addr, reason: "nobody reads".to_owned() })
     }
 
@@ -107,7 +108,7 @@ impl ManagerLink for FakeLink {
         let (answers, asked) = mpsc::channel(TUNNEL_QUEUE_CAPACITY);
         let nobody = LinkError::Unreachable { addr, reason: "nobody called".to_owned() };
         let far = Tunnel::new(answers, Box::pin(ReceiverStream::new(from).map(Ok)));
-        let caller = self.caller.lock().unwrap().take();
+        let caller = self.caller.lock().take();
         caller.and_then(|caller| caller.send(far).ok()).ok_or(nobody)?;
         Ok(Tunnel::new(to, Box::pin(ReceiverStream::new(asked).map(Ok))))
     }
@@ -125,7 +126,7 @@ pub(crate) struct FakeOverlayDriver {
 impl FakeOverlayDriver {
     /// The position of the assignments that were last applied to the tunnels.
     pub(crate) fn last(&self) -> Position {
-        self.applied.lock().unwrap().last().copied().unwrap_or_default()
+        self.applied.lock().last().copied().unwrap_or_default()
     }
 }
 
@@ -140,7 +141,7 @@ impl OverlayDriver for FakeOverlayDriver {
         if look == NetworkReconcileScope::Kernel && self.hangs.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
-        self.applied.lock().unwrap().push(set.position);
+        self.applied.lock().push(set.position);
         drop(self.delay.lock().await);
         Ok(NetworkApplyReport::default())
     }
@@ -301,7 +302,7 @@ impl FakeManager {
     /// Sends a tunnel request to the agent. Returns the tunnel that the agent opens.
     pub(super) async fn call(&self, world: &TestNode, kind: tunnel_request::Kind) -> Tunnel {
         let (caller, answer) = oneshot::channel();
-        *world.caller.lock().unwrap() = Some(caller);
+        *world.caller.lock() = Some(caller);
         let request = Some(TunnelRequest { kind: Some(kind) });
         self.send(ToAgent::Line(LineCall { request, ..LineCall::default() })).await;
         world.env.clock.timeout(LONG, answer).await.expect("the agent does not answer").unwrap()

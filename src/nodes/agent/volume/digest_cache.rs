@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::blocks::{BlockDigests, BlockHasher, Digest};
 use super::tree::VolumeTree;
@@ -44,7 +45,7 @@ pub(super) struct VolumeDigestCache {
 pub(crate) struct DigestCaches(Mutex<BTreeMap<String, VolumeDigestCache>>);
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl DigestCaches {

@@ -2,8 +2,8 @@
 //! write.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use swarm_domain::node::degradation::DegradationKind;
 
 use super::VolumeManager;
@@ -15,7 +15,7 @@ pub(crate) struct SentVolumes(Mutex<BTreeMap<String, VolumeTree>>);
 
 impl SentVolumes {
     pub(super) fn remember(&self, volume: &str, tree: &VolumeTree) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         known.retain(|_, it| it.root.is_dir());
         known.insert(volume.to_owned(), tree.clone());
     }
@@ -29,7 +29,7 @@ impl VolumeManager {
             return None;
         }
         let known = &self.shared.sent_volumes.0;
-        let tree = known.lock().unwrap_or_else(PoisonError::into_inner).get(volume)?.clone();
+        let tree = known.lock().get(volume)?.clone();
         let path = format!("/{volume}/{}", tree.root.file_name()?.to_str()?);
         self.scope
             .blocking(move || (tree.root.is_dir() && !is_mounted(&path)).then_some(tree))

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_env::{AsyncTaskScope, Env, files};
 use swarm_runtime::{Error, Runtime, TemporaryPause, TemporaryPauseStatus};
 use tokio::sync::watch;
@@ -40,7 +41,7 @@ impl ContainerPauses {
         container: &str,
         use_entry: impl FnOnce(&mut ContainerPause) -> T,
     ) -> T {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, it| Arc::strong_count(&it.lock) > 1);
         use_entry(all.entry(container.to_owned()).or_default())
     }

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use boringtun::noise::handshake::parse_handshake_anon;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519::{PublicKey, StaticSecret};
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::nat::{KEEPALIVE_SECONDS, WireGuardPeerStats};
 use swarm_domain::network::tunnel::TunnelKey;
@@ -104,7 +105,7 @@ pub(super) fn is_for(mac_verifier: &RateLimiter, datagram: &[u8]) -> bool {
 
 impl TunnelPeer {
     pub(super) fn lock(&self) -> MutexGuard<'_, PeerSession> {
-        self.link.lock().unwrap_or_else(PoisonError::into_inner)
+        self.link.lock()
     }
 
     /// Encrypts a packet, if the peer's endpoint is known.

@@ -12,8 +12,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use swarm_domain::network::tunnel::TunnelKey;
 use swarm_env::helper_process::NOBODY;
@@ -145,7 +146,7 @@ async fn serve() -> io::Result<()> {
 }
 
 fn lock(table: &Mutex<RelayTable>) -> MutexGuard<'_, RelayTable> {
-    table.lock().unwrap_or_else(PoisonError::into_inner)
+    table.lock()
 }
 
 /// Forwards packets between nodes forever.

@@ -4,13 +4,14 @@ use std::error::Error;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame as BodyFrame, Incoming, SizeHint};
+use parking_lot::{Mutex, MutexGuard};
 use swarm_env::{Clock, Instant};
 use tokio::sync::Notify;
 
@@ -100,7 +101,7 @@ impl ReplayableBody {
     }
 
     fn state(&self) -> MutexGuard<'_, ReplayableBodyState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn record_activity(&self) {

@@ -2,12 +2,13 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use swarm_domain::route::BackendScheme;
 use swarm_env::Instant;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -94,8 +95,8 @@ pub(super) enum ConnectionReusePolicy {
 }
 
 impl ConnectionPool {
-    fn connections(&self) -> std::sync::MutexGuard<'_, PooledConnections> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn connections(&self) -> parking_lot::MutexGuard<'_, PooledConnections> {
+        self.0.lock()
     }
 
     /// Closes all idle connections.

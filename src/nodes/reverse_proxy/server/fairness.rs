@@ -3,9 +3,9 @@
 //! When no core is free, the kernel may queue a worker thread that wakes behind another worker thread. The running thread
 //! finds new work on every poll and keeps the core for milliseconds, while all clients of the queued thread wait.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_env::{Clock, Instant};
 
 /// How long a thread runs without being idle before it yields.
@@ -39,7 +39,7 @@ impl CpuYieldTracker {
     }
 
     fn run_state(&self, thread: usize) -> MutexGuard<'_, WorkerRunState> {
-        self.0[thread].0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0[thread].0.lock()
     }
 
     /// Called when a thread has no ready work, before it polls for more. Yields the core if its time slice is used up.
@@ -69,7 +69,7 @@ impl CpuYieldTracker {
         drop(own);
         // A thread that holds its lock may have just been preempted, so it is skipped instead of waited for.
         let others = self.0.iter().enumerate().filter(|(other, _)| *other != thread);
-        let mut others = others.filter_map(|(_, it)| it.0.try_lock().ok());
+        let mut others = others.filter_map(|(_, it)| it.0.try_lock());
         others.any(|it| it.core == core && now.since(it.parked_at) < CORE_OBSERVATION_TTL)
     }
 }

@@ -2,9 +2,10 @@
 //! routes by task.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_domain::route::responses::{
     RequestOutcome, RequestSource, ResponseSample, RouteResponses,
 };
@@ -29,7 +30,7 @@ pub(super) struct MetricsRegistry {
 
 impl RouteMetrics {
     fn update(&self, thread: usize, service: &str, change: impl FnOnce(&mut RouteMetricsReport)) {
-        let mut shard = self.shards[thread].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shard = self.shards[thread].lock();
         if let Some(usage) = shard.iter_mut().find(|it| it.service == service) {
             return change(usage);
         }
@@ -65,7 +66,7 @@ impl RouteMetrics {
         source: RequestSource,
         outcome: RequestOutcome,
     ) {
-        let mut samples = self.responses[thread].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = self.responses[thread].lock();
         // Most requests find their task, and so allocate nothing.
         match samples.get_mut(task) {
             Some(sample) => sample.record(source, outcome),
@@ -117,8 +118,7 @@ impl MetricsRegistry {
         for metrics in self.routes.values() {
             let MetricsSubject::Route(route) = &metrics.subject else { continue };
             for shard in &metrics.responses {
-                let samples =
-                    std::mem::take(&mut *shard.lock().unwrap_or_else(PoisonError::into_inner));
+                let samples = std::mem::take(&mut *shard.lock());
                 taken.extend(samples.into_iter().map(|(task, sample)| RouteResponses {
                     route: route.clone(),
                     task: task.parse().ok(),
@@ -133,8 +133,7 @@ impl MetricsRegistry {
     pub(super) fn take(&mut self) -> Vec<RouteMetricsReport> {
         let mut taken: Vec<RouteMetricsReport> = Vec::new();
         for shard in self.routes.values().flat_map(|route_metrics| &route_metrics.shards) {
-            for usage in std::mem::take(&mut *shard.lock().unwrap_or_else(PoisonError::into_inner))
-            {
+            for usage in std::mem::take(&mut *shard.lock()) {
                 let is_same = |it: &&mut RouteMetricsReport| {
                     it.subject == usage.subject && it.service == usage.service
                 };

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use bollard::models::ExecConfig;
@@ -55,7 +55,7 @@ impl Runtime for DockerRuntime {
 
     fn container_root(&self) -> BoxFuture<'_, Result<RootUserMapping, Error>> {
         Box::pin(async move {
-            let known = *self.root.lock().unwrap_or_else(PoisonError::into_inner);
+            let known = *self.root.lock();
             if let Some(root) = known {
                 return Ok(root);
             }
@@ -63,7 +63,7 @@ impl Runtime for DockerRuntime {
                 .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move { docker.info().await })
                 .await?;
             let root = docker_models::container_root(&info);
-            *self.root.lock().unwrap_or_else(PoisonError::into_inner) = Some(root);
+            *self.root.lock() = Some(root);
             Ok(root)
         })
     }
@@ -254,7 +254,7 @@ impl Runtime for DockerRuntime {
 
     fn remove_network<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            self.swept.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+            self.swept.lock().remove(name);
             let name = name.to_owned();
             let removed = self
                 .call(Act::Network, SLOW_REQUEST_TIMEOUT, |docker| async move {
@@ -395,7 +395,7 @@ impl Runtime for DockerRuntime {
 
     fn start(&self, task: TaskId) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            self.started.lock().unwrap_or_else(PoisonError::into_inner).insert(task);
+            self.started.lock().insert(task);
             let started = self.with_container(task, |id| {
                 self.call(Act::Start, START_TIMEOUT, |docker| async move {
                     docker.start_container(&id, None).await.map(drop)

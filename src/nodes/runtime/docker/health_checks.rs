@@ -3,7 +3,6 @@
 //! Its API does not tell whether it checks a container. So a check runs here whenever an interval has passed without a new entry
 //! in the engine's health log, and the first new entry hands the container back.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use bollard::ClientVersion;
@@ -113,7 +112,7 @@ impl DockerRuntime {
     ) {
         let ids: Vec<_> = running.iter().filter_map(|it| it.id.clone()).collect();
         let is_needed = self.client().await.is_ok_and(|it| it.client_version() < RESUMES_CHECKS);
-        let results = || self.health_results.lock().unwrap_or_else(PoisonError::into_inner);
+        let results = || self.health_results.lock();
         results().retain(|id, _| is_needed && ids.contains(id));
         // The status of a container with a check ends with `(healthy)`, `(unhealthy)` or `(health: starting)`.
         let checked = running.iter().filter(|it| {
@@ -145,7 +144,7 @@ impl DockerRuntime {
         };
         let (check, health) = (EngineHealthCheck::of(&first)?, health_of(&first)?);
         let task = spec::task_of(first.config.as_ref()?.labels.as_ref()?.iter())?;
-        let results = || self.health_results.lock().unwrap_or_else(PoisonError::into_inner);
+        let results = || self.health_results.lock();
         let of_engine =
             HealthResult { status: health.status?, failing_streak: health.failing_streak? };
         let mut result = results().get(id).map_or(of_engine, |it| it.result);
@@ -191,7 +190,7 @@ impl DockerRuntime {
 
     /// Replaces the outdated health in the engine's description of a container.
     pub(super) fn apply_health_result(&self, id: &str, container: &mut ContainerInspectResponse) {
-        let results = self.health_results.lock().unwrap_or_else(PoisonError::into_inner);
+        let results = self.health_results.lock();
         let health = container.state.as_mut().and_then(|it| it.health.as_mut());
         if let Some((health, LastHealthCheck { result, failure })) = health.zip(results.get(id)) {
             let entry = |output| HealthcheckResult { output: Some(output), ..Default::default() };

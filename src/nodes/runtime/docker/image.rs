@@ -1,7 +1,6 @@
 //! Pulls images, and checks whether an image is stored on this node and can run on it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use http::{Request, header};
@@ -87,7 +86,7 @@ impl DockerRuntime {
         auth: Option<&RegistryAuth>,
         idle_timeout: Duration,
     ) -> Result<(), Error> {
-        let limits = || self.rate_limits.lock().unwrap_or_else(PoisonError::into_inner);
+        let limits = || self.rate_limits.lock();
         let pull = ImagePullKey::of(image, auth);
         if let Some(error) = limits().refusal(&pull, self.env.clock.instant()) {
             return Err(Error::Permanent(error));

@@ -4,7 +4,6 @@
 //! container, so the first one is created without rotation, and again with it if it needs that.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 
 use bollard::models::{ContainerCreateBody, ContainerCreateResponse, HostConfigLogConfig};
 use bollard::query_parameters as query;
@@ -73,7 +72,7 @@ impl DockerRuntime {
             })
         };
         let Some(request) = RequestedLogConfig::of(&body) else { return create(body).await };
-        let cache = || self.missing_log_options.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = || self.missing_log_options.lock();
         let known = cache().get(&request).cloned();
         if let Some(options) = known {
             return create(with_options(body, &options)).await;

@@ -46,7 +46,7 @@ fn start_engine(dir: &TempDir, scope: &AsyncTaskScope) -> Arc<Mutex<FakeEngineSt
             while !head.ends_with(b"\r\n\r\n") {
                 assert!(stream.read_buf(&mut head).await.unwrap() > 0, "the request is cut off");
             }
-            let (status, body) = shared.lock().unwrap().respond(&String::from_utf8_lossy(&head));
+            let (status, body) = shared.lock().respond(&String::from_utf8_lossy(&head));
             let response = format!("HTTP/1.1 {status} -\r\nConnection: close\r\n\r\n{body}");
             stream.write_all(response.as_bytes()).await.unwrap();
         }
@@ -82,7 +82,7 @@ async fn rate_limit_leads_to_a_backoff_and_to_the_login_of_the_node() {
     }
     log_in(&dir);
     assert_eq!(runtime.pull("nginx", None, TIMEOUT).await, Ok(()));
-    assert_eq!(engine.lock().unwrap().anonymous_pulls, 1);
+    assert_eq!(engine.lock().anonymous_pulls, 1);
 }
 
 #[tokio::test]
@@ -93,7 +93,7 @@ async fn record_of_a_pull_survives_a_restart_but_not_a_load_of_the_image() {
     start_runtime(&dir, &scope).pull("nginx", None, TIMEOUT).await.unwrap();
     let restarted = start_runtime(&dir, &scope);
     assert!(restarted.pulled_images().await.unwrap()["sha256:1"].tags.contains("nginx:latest"));
-    engine.lock().unwrap().last_tag_time = Some("loaded");
+    engine.lock().last_tag_time = Some("loaded");
     assert!(restarted.pulled_images().await.unwrap().is_empty());
     assert_eq!(std::fs::read(dir.path().join("pulled.json")).unwrap(), b"{}");
 }

@@ -11,8 +11,9 @@ use std::mem::MaybeUninit;
 use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use swarm_domain::task::attachment;
 use swarm_env::AsyncTaskScope;
@@ -66,7 +67,7 @@ impl DockerRuntime {
     }
 
     fn resolv_conf_watcher(&self) -> io::Result<Arc<ResolvConfWatcher>> {
-        let mut known = self.resolv_confs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.resolv_confs.lock();
         if let Some(watcher) = &*known {
             return Ok(Arc::clone(watcher));
         }
@@ -97,13 +98,9 @@ struct WatchedFile {
 }
 
 impl ResolvConfWatcher {
-    fn files(&self) -> MutexGuard<'_, BTreeMap<i32, WatchedFile>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change(&self, path: &Path, change: NameServerChange) -> io::Result<()> {
         let directory = path.parent().ok_or(io::ErrorKind::NotFound)?;
-        let mut files = self.files();
+        let mut files = self.files.lock();
         let flags = WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO;
         let watch = inotify::add_watch(&self.inotify, directory, flags)?;
         let new = || WatchedFile { path: path.to_owned(), servers: Vec::new() };
@@ -128,7 +125,7 @@ impl ResolvConfWatcher {
         let mut buffer = [MaybeUninit::uninit(); 4096];
         let mut events = inotify::Reader::new(&self.inotify, &mut buffer);
         while let Ok(event) = events.next() {
-            let mut files = self.files();
+            let mut files = self.files.lock();
             if event.events().contains(ReadFlags::IGNORED) {
                 files.remove(&event.wd());
             }

@@ -2,8 +2,6 @@
 //! (a restored backup, a new join). No other node removes the old containers, which would occupy the engine's network,
 //! its addresses and its ports indefinitely.
 
-use std::sync::PoisonError;
-
 use bollard::models::NetworkInspect;
 use bollard::query_parameters as query;
 
@@ -27,7 +25,7 @@ impl DockerRuntime {
         }
         // Containers that have ended are in no network's list and block nothing, so one search per
         // network is enough.
-        let swept = || self.swept.lock().unwrap_or_else(PoisonError::into_inner);
+        let swept = || self.swept.lock();
         if !swept().contains(name) {
             match self.remove_stale_containers(name).await {
                 Ok(()) => drop(swept().insert(name.to_owned())),

@@ -1,9 +1,9 @@
 //! Passes the connections of containers to this node's API or a manager's, each with the identity of its container.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_api::{NodeSocketClient, RemoteApi};
 use swarm_domain::access::audit::{AuditEvent, CallingContainer};
 use swarm_env::AsyncTaskScope;
@@ -60,7 +60,7 @@ impl ContainerConnections {
     }
 
     async fn name_of(&self, id: &str) -> Option<String> {
-        let lock = || self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.names.lock();
         let known = lock().get(id).cloned();
         if known.is_some() || id.is_empty() {
             return known;

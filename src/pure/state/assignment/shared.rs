@@ -2,8 +2,9 @@
 //! change is compared and encoded once, whichever combinations of networks the nodes are in.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::node::assignment::{
     AssignmentItem, AssignmentItemKey, NetworkWideAssignmentDiff,
 };
@@ -96,7 +97,7 @@ impl<E: Clone> SectionDiffCache<E> {
     }
 
     fn entries(&self) -> MutexGuard<'_, CachedDiffs<E>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

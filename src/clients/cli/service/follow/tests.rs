@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io::Write;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -11,6 +11,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use swarm_client::address::Address;
 use swarm_client::{Client, reply};
@@ -24,7 +25,7 @@ struct CapturedOutput(Arc<Mutex<Vec<u8>>>);
 
 impl Write for CapturedOutput {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -35,7 +36,7 @@ impl Write for CapturedOutput {
 
 impl CapturedOutput {
     fn text(&self) -> String {
-        String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
+        String::from_utf8(self.0.lock().clone()).unwrap()
     }
 }
 
@@ -58,7 +59,7 @@ async fn respond(
     let path = request.uri().to_string();
     let method = request.method().clone();
     let _body = request.into_body().collect().await?;
-    let mut script = script.lock().unwrap();
+    let mut script = script.lock();
     script.asked.push(format!("{method} {path}"));
     if path
         .starts_with(&format!("/v1.41/tasks/{}/logs?", swarm_domain::TaskId::from_bytes([2; 16])))
@@ -138,7 +139,7 @@ fn run_command(words: &str, services: Vec<Value>, tasks: Vec<Value>) -> CommandR
         let command = <Program as clap::Parser>::try_parse_from(words).unwrap().command;
         command.run(&mut ctx).await
     });
-    let asked = script.lock().unwrap().asked.clone();
+    let asked = script.lock().asked.clone();
     CommandResult { outcome, stdout: stdout.text(), stderr: stderr.text(), asked }
 }
 

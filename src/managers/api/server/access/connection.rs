@@ -3,9 +3,10 @@
 //! service leaves the scope of the grants that authorized its request, because its labels or its stack have changed.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use swarm_app::authorization::{self, PermissionScope};
 use swarm_domain::access::{Account, Credential};
 use swarm_domain::{Labels, ServiceId, TaskId};
@@ -83,19 +84,11 @@ impl RemoteConnection {
         Self { is_at_dashboard_host: true, ..Self::new(SocketAddr::new(client, 0), None, closed) }
     }
 
-    fn identities(&self) -> MutexGuard<'_, Vec<(Credential, Account)>> {
-        self.identities.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn remember(&self, credential: Credential, account: &Account) {
-        let mut identities = self.identities();
+        let mut identities = self.identities.lock();
         if !identities.iter().any(|it| it.0 == credential) {
             identities.push((credential, account.clone()));
         }
-    }
-
-    fn request(&self) -> MutexGuard<'_, Option<InFlightAuthorizedRequest>> {
-        self.request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a request so that its authorization is checked again while its stream is open. `view` is the cluster state
@@ -109,13 +102,13 @@ impl RemoteConnection {
     ) {
         let service = authorization::named_service(view, rule.scope, id);
         let (account, view) = (Arc::clone(account), view.clone());
-        *self.request() = Some(InFlightAuthorizedRequest { account, rule, service, view });
+        *self.request.lock() = Some(InFlightAuthorizedRequest { account, rule, service, view });
     }
 
     /// Narrows the periodic authorization check of this connection's open request to the service that a given task
     /// belongs to. Used for exec requests, where only the handler can determine the task.
     pub(super) fn limit_request_to_task(&self, task: TaskId) {
-        if let Some(request) = self.request().as_mut() {
+        if let Some(request) = self.request.lock().as_mut() {
             request.service = request.view.task(task).map(|task| task.service);
         }
     }
@@ -129,7 +122,7 @@ impl RemoteConnection {
                 () = self.closed.cancelled() => return,
                 () = clock.sleep(REVALIDATION_INTERVAL) => {}
             }
-            let is_strange = self.identities().is_empty();
+            let is_strange = self.identities.lock().is_empty();
             if is_strange && clock.instant().since(began) < AUTHENTICATION_TIMEOUT {
                 continue;
             }
@@ -144,7 +137,7 @@ impl RemoteConnection {
     /// still allow the connection's open request.
     fn is_still_authorized(&self, ctx: &HandlerContext) -> bool {
         // The lock is taken first, so that the state is not older than the one that authorized the request.
-        let mut request = self.request();
+        let mut request = self.request.lock();
         let view = ctx.deps.store.borrow().as_ref().map(swarm_raft::Store::view);
         let Some(view) = view else { return false };
         if self.is_at_dashboard_host && view.dashboard_host().is_none() {
@@ -158,7 +151,7 @@ impl RemoteConnection {
             let found = access.admit(credential, now);
             found.is_ok_and(|it| it.name == then.name && it.grants == then.grants)
         };
-        self.identities().iter().all(stays)
+        self.identities.lock().iter().all(stays)
             && request.as_mut().is_none_or(|request| request.revalidate(&view))
     }
 }

@@ -1,7 +1,8 @@
 //! An admission webhook for tests: a TLS server on loopback that records its requests.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -89,9 +90,9 @@ impl WebhookServer {
         let mut body = vec![0; length.parse().unwrap()];
         stream.read_exact(&mut body).await?;
         let body = String::from_utf8(body).unwrap();
-        let reply = self.state.lock().unwrap().reply;
+        let reply = self.state.lock().reply;
         let reply = reply(&serde_json::from_str(&body).unwrap());
-        self.state.lock().unwrap().requests.push((head, body));
+        self.state.lock().requests.push((head, body));
         if let WebhookReply::Response(response) = reply {
             stream.write_all(response.as_bytes()).await?;
             stream.flush().await?;
@@ -100,12 +101,12 @@ impl WebhookServer {
     }
 
     pub(super) fn reply_with(&self, reply: fn(&Value) -> WebhookReply) {
-        self.state.lock().unwrap().reply = reply;
+        self.state.lock().reply = reply;
     }
 
     /// Returns the head and the body of each request so far.
     pub(super) fn requests(&self) -> Vec<(String, String)> {
-        self.state.lock().unwrap().requests.clone()
+        self.state.lock().requests.clone()
     }
 
     /// Returns the decoded body of each request so far.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Mutex, PoisonError};
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use swarm_domain::TaskId;
 use swarm_env::{Env, Instant};
 
@@ -42,17 +42,17 @@ impl WatchdogLink for EmbeddedWatchdog {
     }
 
     async fn call(&self, request: WatchdogRequest) -> io::Result<VolumeLeaseTable> {
-        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = self.running.lock();
         Ok(running.as_ref().ok_or(io::ErrorKind::NotConnected)?.handle(request))
     }
 
     async fn start(&self) -> io::Result<()> {
         let watchdog = LeaseWatchdog::new(self.env.clone(), Box::new(InvisibleContainers));
-        *self.running.lock().unwrap_or_else(PoisonError::into_inner) = Some(watchdog);
+        *self.running.lock() = Some(watchdog);
         Ok(())
     }
 
     async fn kill(&self) {
-        *self.running.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.running.lock() = None;
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use http::request::Parts;
 use http::{Request, Response};
@@ -11,6 +11,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use md5::{Digest as _, Md5};
+use parking_lot::Mutex;
 use swarm_domain::Timestamp;
 use swarm_domain::backup::name::{BackupKind, BackupName};
 use swarm_domain::text::base64;
@@ -85,7 +86,7 @@ impl StrictBucket {
 async fn serve(bucket: &Mutex<StrictBucket>, request: Request<Incoming>) -> Response<Full<Bytes>> {
     let (request, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
-    let (status, body) = match bucket.lock().unwrap().respond(&request, body) {
+    let (status, body) = match bucket.lock().respond(&request, body) {
         Ok(body) => (200, body),
         Err((status, code)) => (status, format!("<Error><Code>{code}</Code></Error>").into()),
     };
@@ -146,16 +147,16 @@ async fn a_server_as_strict_as_amazon_takes_a_backup_in_parts() {
         "it differs"
     );
     assert_eq!(storage.backups("db").await.unwrap(), [(made, size)]);
-    assert_eq!(bucket.lock().unwrap().objects.len(), 1, "no marker is left");
+    assert_eq!(bucket.lock().objects.len(), 1, "no marker is left");
 }
 
 #[tokio::test]
 async fn credentials_without_read_access_fail_before_the_backup() {
     let (storage, bucket) = storage().await;
-    bucket.lock().unwrap().is_write_only = true;
+    bucket.lock().is_write_only = true;
     let refused = storage.check_writable(&name(1, "a", "")).await.unwrap_err().to_string();
     assert!(refused.contains("AccessDenied"), "{refused}");
-    assert!(bucket.lock().unwrap().objects.is_empty());
+    assert!(bucket.lock().objects.is_empty());
 }
 
 #[tokio::test]
@@ -189,7 +190,7 @@ async fn files_beside_backups_steer_the_retention_and_expire_with_them() {
     }
     storage.remove_expired(&all[5], &"1".parse().unwrap(), &[].into()).await.unwrap();
     assert_eq!(storage.backups("db").await.unwrap(), [1, 3, 5].map(|it| (all[it].clone(), 3)));
-    assert_eq!(bucket.lock().unwrap().objects.len(), 5);
+    assert_eq!(bucket.lock().objects.len(), 5);
 }
 
 #[tokio::test]
@@ -197,11 +198,11 @@ async fn unfinished_backup_is_ignored_and_removed_by_its_own_node() {
     let (storage, bucket) = storage().await;
     for name in [name(1, "a", ""), name(1, "b", "")] {
         let keys = [format!("a/{name}"), format!("a/{name}{UNVERIFIED}")];
-        bucket.lock().unwrap().objects.extend(keys.map(|key| (key, Bytes::new())));
+        bucket.lock().objects.extend(keys.map(|key| (key, Bytes::new())));
     }
     assert_eq!(storage.backups("db").await.unwrap(), []);
     storage.remove_unfinished(&name(2, "a", "")).await.unwrap();
-    let left: Vec<_> = bucket.lock().unwrap().objects.keys().cloned().collect();
+    let left: Vec<_> = bucket.lock().objects.keys().cloned().collect();
     assert!(left.len() == 2 && left.iter().all(|key| key.contains("Z_b.")), "{left:?}");
 }
 

@@ -1,12 +1,13 @@
 //! HTTP Basic authentication with users in `htpasswd` format.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use md5::{Digest as _, Md5};
+use parking_lot::Mutex;
 use swarm_domain::text::base64;
 use swarm_env::crypto;
 
@@ -89,7 +90,7 @@ impl BasicAuthenticator {
 
     async fn is_valid(&self, worker: &WorkerThreadState, given: Vec<u8>) -> bool {
         let digest = crypto::digest(&given);
-        let verified = || self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let verified = || self.verified.lock();
         if verified().contains(&digest) {
             return true;
         }

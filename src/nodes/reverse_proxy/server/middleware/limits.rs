@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use swarm_env::{Instant, TokenBucket, TokenBucketRate};
 
 use super::super::pages::{LocalResponse, ProxyError};
@@ -72,7 +73,7 @@ impl RateLimiter {
 
     /// Counts a request. Returns the time to wait if the request exceeds the limit.
     fn take(&self, client: IpAddr, now: Instant) -> Option<Duration> {
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         if buckets.by_client.len() >= MAX_TRACKED_CLIENTS {
             buckets.evict_some(now);
         }
@@ -137,7 +138,7 @@ mod tests {
         let take = |client: u32, seconds| {
             limiter.take(Ipv4Addr::from(client).into(), Instant(Duration::from_secs(seconds)))
         };
-        let tracked = || limiter.buckets.lock().unwrap().by_client.len();
+        let tracked = || limiter.buckets.lock().by_client.len();
         (0..70_000).for_each(|client| assert_eq!(take(client, 0), None));
         assert!(take(5, 0).is_some(), "a client over its limit is not forgotten");
         take(70_000, 9);
