@@ -1,4 +1,15 @@
 //! The helper processes that outlive the daemon: starts and finds them, and tells a hung one from a busy one.
+//!
+//! | the daemon reaches it by | type | processes |
+//! |---|---|---|
+//! | a socket pair, so each daemon starts its own | [`HelperChild`] | reverse proxy, DNS fallback |
+//! | a socket file, so the next daemon continues with it | [`HelperSupervisor`] | overlay helpers, lease watchdog, API relay |
+//!
+//! Both exchange lines of JSON ([`JsonChannel`]). The callers decide only when a process is needed, and what to tell it.
+
+mod channel;
+mod child;
+mod supervisor;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,8 +18,12 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tokio::net::UnixStream;
 use tokio::process::Command;
 
+pub use self::channel::{JsonChannel, JsonReceiver, control_socket, receive_command};
+pub use self::child::{HelperChild, RestartDelay};
+pub use self::supervisor::HelperSupervisor;
 use crate::{Clock, files};
 
 /// The interval at which a process that has not replied is observed.
@@ -39,7 +54,7 @@ pub fn detached(program: &str) -> Command {
 }
 
 /// Lets a process run as another user and group, if this one is root.
-pub fn run_as(command: &mut Command, id: u32) {
+fn run_as(command: &mut Command, id: u32) {
     if nix::unistd::geteuid().is_root() {
         command.uid(id).gid(id);
     }
@@ -63,6 +78,12 @@ impl HelperProcess {
         let pid = std::fs::read_to_string(pid_file).ok()?.parse().ok()?;
         let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
         (line.split('\0').nth(1) == Some(command)).then_some(Self(pid))
+    }
+
+    /// Returns the process that listens on the other end of a connection.
+    pub fn of_peer(stream: &UnixStream) -> Option<Self> {
+        let pid = stream.peer_cred().ok()?.pid()?;
+        u32::try_from(pid).ok().filter(|it| *it > 0).map(Self)
     }
 
     /// Writes the process's PID file.
@@ -92,12 +113,10 @@ impl HelperProcess {
         self.kill();
     }
 
-    /// Sends SIGKILL, which also ends a stopped process.
-    pub fn kill(self) {
-        if let Ok(pid @ 1..) = i32::try_from(self.0) {
-            // The kill fails if the process has just exited.
-            kill(Pid::from_raw(pid), Signal::SIGKILL).ok();
-        }
+    /// Sends SIGKILL, which also ends a stopped process. Returns whether the process was still there.
+    pub fn kill(self) -> bool {
+        i32::try_from(self.0)
+            .is_ok_and(|pid| pid > 0 && kill(Pid::from_raw(pid), Signal::SIGKILL).is_ok())
     }
 
     /// Waits up to a second for all threads of the process to exit.

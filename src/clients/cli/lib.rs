@@ -141,7 +141,7 @@ pub fn parse(mut arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
     }
     match (arguments.get(1).and_then(|word| word.to_str()), arguments.get(2..)) {
         (Some("front"), Some([])) => return Ok(ProgramMode::ReverseProxy),
-        (Some("dns-fallback"), Some([_])) => return Ok(ProgramMode::DnsFallback),
+        (Some("dns-fallback"), Some([])) => return Ok(ProgramMode::DnsFallback),
         (Some("stack-job"), Some([])) => return Ok(ProgramMode::StackJob),
         (Some("tunnel"), Some([])) => return Ok(ProgramMode::Tunnel),
         (Some("tunnel-relay"), Some([])) => return Ok(ProgramMode::TunnelRelay),

@@ -37,7 +37,7 @@ use tokio::sync::watch;
 use server::{DnsServerState, serve_tcp, serve_udp};
 use zone::Zone;
 
-pub use fallback::{DnsFallbackSettings, run_fallback, stop_fallback};
+pub use fallback::{run_fallback, stop_fallback};
 pub use zone_client::{DnsPropagationStatus, DnsRecordChange, PublicZoneClient, TxtRecord};
 
 /// The number of attempts to bind an ephemeral port for both UDP and TCP. Several may be needed, because a port that is
@@ -51,8 +51,8 @@ pub struct DnsServerSettings {
     pub node: NodeId,
     /// The name servers for names outside of the cluster; `None` for those of the host.
     pub upstreams: Option<Vec<SocketAddr>>,
-    /// The settings of the fallback process; `None` to run without one.
-    pub fallback: Option<DnsFallbackSettings>,
+    /// The directory for the PID file of the fallback process; `None` to run without one.
+    pub fallback: Option<std::path::PathBuf>,
 }
 
 /// Why the DNS server cannot start.
@@ -108,7 +108,7 @@ pub async fn start(
     let DnsServerSettings { port, node, upstreams, fallback } = settings;
     let zone = next_zone(&Zone::default(), &mut sources, node);
     if let Some(fallback) = &fallback {
-        stop_fallback(&fallback.run_dir, &env).await;
+        stop_fallback(fallback, &env).await;
     }
     let failed = |source| Error::Bind { port, source };
     let (udp, tcp, port) = bind(port).await.map_err(failed)?;
@@ -116,9 +116,9 @@ pub async fn start(
     let shared =
         Arc::new(DnsServerState::new(env, port, scope.clone(), upstreams.clone(), resolvers));
     shared.zone.store(Arc::new(zone));
-    if let Some(settings) = fallback {
+    if let Some(run_dir) = fallback {
         let supervisor = fallback::FallbackSupervisor {
-            settings,
+            run_dir,
             upstreams,
             server: Arc::clone(&shared),
             udp: udp.as_fd().try_clone_to_owned().map_err(failed)?,

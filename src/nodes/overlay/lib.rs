@@ -13,7 +13,6 @@
 //! the bridges (`runtime`), the managers choose the addresses.
 
 mod bridge;
-mod child;
 mod connections;
 mod conntrack;
 mod counts;

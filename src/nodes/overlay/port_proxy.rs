@@ -20,10 +20,9 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::Protocol;
-use swarm_env::helper_process::{HelperProcess, NOBODY};
+use swarm_env::helper_process::{HelperProcess, HelperSupervisor, NOBODY};
 use swarm_env::{AsyncTaskScope, Env};
 
-use super::child::OverlayHelper;
 pub use process::run;
 
 /// The loopback address on which the proxy connects to published ports. It is not 127.0.0.1, where a program of the host
@@ -40,7 +39,7 @@ pub(super) type PortProxyListenPorts = BTreeMap<ProxiedPort, u16>;
 /// The daemon's handle to the port proxy process.
 #[derive(Debug)]
 pub(super) struct PortProxy {
-    pub(super) helper: OverlayHelper,
+    pub(super) helper: HelperSupervisor,
 }
 
 /// The configuration that the daemon sends to the port proxy process.
@@ -61,7 +60,7 @@ struct PortProxyReply {
 
 impl PortProxy {
     pub(super) fn new(run_dir: &Path) -> Self {
-        Self { helper: OverlayHelper::new("port-proxy", run_dir.join(SOCKET)) }
+        Self { helper: HelperSupervisor::new("port-proxy", run_dir.join(SOCKET)) }
     }
 
     /// Makes the port proxy process listen for IPv6 clients of exactly the given published ports. If that fails, IPv6

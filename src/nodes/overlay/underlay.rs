@@ -27,10 +27,10 @@ use serde::{Deserialize, Serialize};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::nat::{PeerEndpointSelector, WireGuardPeerStats};
 use swarm_domain::network::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey, WireGuardBackend};
+use swarm_env::helper_process::HelperSupervisor;
 use swarm_env::{AsyncTaskScope, Env, files};
 
 use super::Error;
-use super::child::OverlayHelper;
 use super::netlink::RouteSocket;
 use super::plan::{DesiredWireGuardPeer, DesiredWireGuardTunnel, WIREGUARD_INTERFACE};
 pub use device::run;
@@ -61,7 +61,7 @@ type PeerStatsByKey = BTreeMap<TunnelKey, WireGuardPeerStats>;
 #[derive(Debug)]
 pub(super) struct WireGuardManager {
     file: PathBuf,
-    helper: OverlayHelper,
+    helper: HelperSupervisor,
     relay: TunnelRelay,
     status: Mutex<TunnelEndpoint>,
     /// Whether a key rotation has been requested.
@@ -133,7 +133,7 @@ impl WireGuardManager {
         let (keys, plan, searches) = (TunnelKeys::new(secret), None, BTreeMap::new());
         Self {
             file,
-            helper: OverlayHelper::new("tunnel", run_dir.join(SOCKET)),
+            helper: HelperSupervisor::new("tunnel", run_dir.join(SOCKET)),
             relay,
             status: Mutex::new(status),
             is_key_old: AtomicBool::new(false),

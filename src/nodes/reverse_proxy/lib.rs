@@ -25,7 +25,7 @@ mod service_ports;
 mod traffic;
 
 pub use dashboard_socket::DashboardConnection;
-pub use pid_files::{record_for_downgrade, stop_leftover_process};
+pub use pid_files::stop_leftover_process;
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;

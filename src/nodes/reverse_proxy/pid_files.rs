@@ -26,24 +26,14 @@ struct RecordedProxyProcess {
 
 /// Adds a new proxy process to the PID files.
 pub(super) fn record(run_dir: &Path, pid: u32) -> io::Result<()> {
-    add_to_list(run_dir, pid, Signal::SIGUSR1)?;
-    files::replace(&run_dir.join(NEWEST_PID_FILE), pid.to_string().as_bytes())
-}
-
-/// Lists a process that is not a proxy, but whose last argument is `front`. A daemon of version 0.7 takes it for an earlier
-/// proxy and ends it; later versions leave it alone.
-pub fn record_for_downgrade(run_dir: &Path, pid: u32) -> io::Result<()> {
-    add_to_list(run_dir, pid, Signal::SIGKILL)
-}
-
-fn add_to_list(run_dir: &Path, pid: u32, signal: Signal) -> io::Result<()> {
     let lock = std::fs::File::create(run_dir.join(LOCK_FILE))?;
     let _lock = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, error)| error)?;
-    let earlier = listed(run_dir, b"\0front\0").into_iter().filter(|it| !it.has_pid(pid));
+    let earlier = running(run_dir).into_iter().filter(|it| !it.has_pid(pid));
     let mut lines: Vec<_> =
         earlier.map(|it| format!("{} {}", it.pid, it.handover_signal)).collect();
-    lines.push(format!("{pid} {signal}"));
-    files::replace(&run_dir.join(ALL_PIDS_FILE), lines.join("\n").as_bytes())
+    lines.push(format!("{pid} {}", Signal::SIGUSR1));
+    files::replace(&run_dir.join(ALL_PIDS_FILE), lines.join("\n").as_bytes())?;
+    files::replace(&run_dir.join(NEWEST_PID_FILE), pid.to_string().as_bytes())
 }
 
 /// Tells all proxy processes except `successor` to finish their connections and exit.
@@ -72,16 +62,11 @@ pub fn stop_leftover_process(run_dir: &Path) {
 
 /// Returns the recorded proxy processes that are still running.
 fn running(run_dir: &Path) -> Vec<RecordedProxyProcess> {
-    listed(run_dir, b"/proc/self/exe\0front\0")
-}
-
-/// Returns the recorded processes whose command lines have this ending.
-fn listed(run_dir: &Path, ending: &[u8]) -> Vec<RecordedProxyProcess> {
     let read = |name| std::fs::read_to_string(run_dir.join(name)).unwrap_or_default();
     let mut processes = parse(&read(ALL_PIDS_FILE), &read(NEWEST_PID_FILE));
     processes.retain(|it| {
         let command_line = std::fs::read(format!("/proc/{}/cmdline", it.pid));
-        command_line.is_ok_and(|line| line.ends_with(ending))
+        command_line.is_ok_and(|line| line.ends_with(b"/proc/self/exe\0front\0"))
     });
     processes
 }

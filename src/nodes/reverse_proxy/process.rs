@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream as StdStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,12 +11,8 @@ use swarm_domain::Position;
 use swarm_domain::node::connectivity::ProxyStatus;
 use swarm_domain::node::usage::ProxyTraffic;
 use swarm_domain::route::responses::RouteResponses;
-use swarm_env::helper_process::{self, HelperProcess, NOBODY};
-use swarm_env::{Clock, Env, ExponentialBackoff};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
-use tokio::net::UnixStream;
-use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::process::Child;
+use swarm_env::Env;
+use swarm_env::helper_process::{HelperChild, RestartDelay};
 use tokio::sync::watch;
 
 use super::config::ProxyConfig;
@@ -28,11 +22,6 @@ use super::protocol::{ProxyCommand, ProxyReport};
 use super::traffic::{TrafficExpiry, add_usage};
 use super::{ProxyConfigSources, ReverseProxySettings};
 
-/// The backoff between restarts of a failing proxy process.
-const RESTART_BACKOFF: ExponentialBackoff =
-    ExponentialBackoff::new(Duration::from_millis(100), Duration::from_secs(30));
-/// How long a proxy process must have run for the backoff to start over.
-const STABLE_RUN_TIME: Duration = Duration::from_secs(5);
 /// The interval between pings of the proxy process. A hung process is killed 1.6 s after the next one.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of intervals without a report after which a busy proxy process is reported as not working.
@@ -56,9 +45,7 @@ pub(super) struct ProxySupervisor {
 
 /// A running proxy process and the configuration that was sent to it.
 struct ProxyProcess {
-    child: Child,
-    commands: OwnedWriteHalf,
-    reports: Lines<BufReader<OwnedReadHalf>>,
+    helper: HelperChild,
     sent_config: ProxyConfig,
     /// The Raft log positions of the assignments that were sent to the proxy but are not yet acknowledged, keyed by the
     /// sequence number in [`ProxyCommand::Reach`].
@@ -72,13 +59,12 @@ struct ProxyProcess {
     silent_intervals: u32,
     /// Kills the process if it hangs while a ping is unanswered.
     watchdog: BoxFuture<'static, io::Error>,
-    clock: Arc<dyn Clock>,
 }
 
 impl ProxySupervisor {
     /// Keeps the proxy in sync with the assignments until the agent stops.
     pub(super) async fn run(mut self) {
-        let mut back_off = RESTART_BACKOFF;
+        let mut delay = RestartDelay::default();
         let mut config = ProxyConfig::default();
         // Whether no proxy process is serving or draining without a time limit.
         let mut are_all_stopped = false;
@@ -98,7 +84,7 @@ impl ProxySupervisor {
             }
             are_all_stopped = false;
             let began = self.env.clock.instant();
-            let ended = match self.spawn_proxy().await {
+            let ended = match self.spawn_proxy() {
                 Ok(proxy) => self.supervise(proxy, &mut config).await,
                 Err(error) => Err(error),
             };
@@ -111,10 +97,7 @@ impl ProxySupervisor {
                     self.set_error(Some(format!("its process exits or cannot start ({error})")));
                 }
             }
-            if self.env.clock.instant().since(began) > STABLE_RUN_TIME {
-                back_off.reset();
-            }
-            back_off.wait(&self.env).await;
+            delay.wait(&self.env, began).await;
         }
     }
 
@@ -187,11 +170,11 @@ impl ProxySupervisor {
     async fn ping(&self, proxy: &mut ProxyProcess) -> io::Result<()> {
         proxy.silent_intervals = proxy.silent_intervals.saturating_add(1);
         if proxy.silent_intervals == 1 {
-            proxy.watchdog = Box::pin(proxy.kill_when_hung());
-            return proxy.send(&ProxyCommand::Reach(PING)).await;
+            proxy.watchdog = Box::pin(proxy.helper.kill_when_hung());
+            return proxy.helper.send(&ProxyCommand::Reach(PING)).await;
         }
         if proxy.silent_intervals > MAX_SILENT_INTERVALS {
-            let pid = proxy.child.id().unwrap_or_default();
+            let pid = proxy.helper.child.id().unwrap_or_default();
             self.set_error(Some(format!(
                 "the reverse proxy process {pid} is busy and does not respond: if you kill it, a \
                  new one will be started"
@@ -201,28 +184,15 @@ impl ProxySupervisor {
     }
 
     /// Spawns the proxy process and passes the listeners to it.
-    async fn spawn_proxy(&self) -> io::Result<ProxyProcess> {
-        let (ours, theirs) = StdStream::pair()?;
-        ours.set_nonblocking(true)?;
+    fn spawn_proxy(&self) -> io::Result<ProxyProcess> {
         let listeners = &self.settings.listeners;
         let [http, https] = [&listeners.http, &listeners.https].map(|it| it.try_clone());
-        let mut command = helper_process::command("front");
-        command
-            .stdin(OwnedFd::from(theirs))
-            .stdout(OwnedFd::from(http?))
-            .stderr(OwnedFd::from(https?));
-        helper_process::run_as(&mut command, NOBODY);
-        let child = command.spawn()?;
-        if let Some(id) = child.id()
-            && let Err(error) = pid_files::record(&self.settings.run_dir, id)
-        {
+        let helper = HelperChild::start("front", [http?.into(), https?.into()], &self.env)?;
+        if let Err(error) = pid_files::record(&self.settings.run_dir, helper.process().0) {
             tracing::warn!(%error, "cannot record the reverse proxy process; the daemon will not be able to stop it");
         }
-        let (reports, commands) = UnixStream::from_std(ours)?.into_split();
         Ok(ProxyProcess {
-            child,
-            commands,
-            reports: BufReader::new(reports).lines(),
+            helper,
             sent_config: ProxyConfig::default(),
             pending_barriers: BTreeMap::new(),
             reached: None,
@@ -230,7 +200,6 @@ impl ProxySupervisor {
             next: 0,
             silent_intervals: 0,
             watchdog: Box::pin(std::future::pending()),
-            clock: Arc::clone(&self.env.clock),
         })
     }
 
@@ -241,20 +210,20 @@ impl ProxySupervisor {
         mut proxy: ProxyProcess,
         config: &mut ProxyConfig,
     ) -> io::Result<ProxySupervisionEndReason> {
-        let dashboard = DashboardSocket::bind(self.env.entropy.id(), proxy.child.id())?;
-        proxy.send(&ProxyCommand::DashboardSocket(dashboard.address().to_owned())).await?;
+        let dashboard = DashboardSocket::bind(self.env.entropy.id(), proxy.helper.child.id())?;
+        proxy.helper.send(&ProxyCommand::DashboardSocket(dashboard.address().to_owned())).await?;
         let queue = self.settings.dashboard_connections.clone();
         let clock = Arc::clone(&self.env.clock);
         let mut accepting = std::pin::pin!(dashboard.accept_into(&queue, &*clock));
         proxy.send_config(config, self.position()).await?;
-        proxy.send(&ProxyCommand::Begin).await?;
+        proxy.helper.send(&ProxyCommand::Begin).await?;
         let mut next_ping = clock.tick(PING_INTERVAL);
         let (mut is_ready, mut has_taken_over) = (false, false);
         loop {
             let is_open = self.sources.network_assignments.borrow().position != Position::default();
             if is_ready && !has_taken_over && is_open {
                 has_taken_over = true;
-                pid_files::hand_over_to(&self.settings.run_dir, proxy.child.id());
+                pid_files::hand_over_to(&self.settings.run_dir, proxy.helper.child.id());
             }
             tokio::select! {
                 changed = self.sources.assignments.changed() => {
@@ -276,12 +245,13 @@ impl ProxySupervisor {
                     self.ping(&mut proxy).await?;
                     continue;
                 }
-                line = proxy.reports.next_line() => {
-                    let Some(line) = line? else {
-                        let status = proxy.child.wait().await?;
-                        return Err(io::Error::other(status.to_string()));
+                report = proxy.helper.channel.receiver.receive() => {
+                    let report: ProxyReport = match report {
+                        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                            return Err(io::Error::other(proxy.helper.child.wait().await?.to_string()));
+                        }
+                        report => report?,
                     };
-                    let report = serde_json::from_str(&line)?;
                     is_ready |= report == ProxyReport::Ready;
                     self.handle_report(&mut proxy, report);
                     continue;
@@ -310,31 +280,11 @@ enum ProxySupervisionEndReason {
 }
 
 impl ProxyProcess {
-    async fn send(&mut self, command: &ProxyCommand) -> io::Result<()> {
-        let mut line = serde_json::to_vec(command)?;
-        line.push(b'\n');
-        let hung = self.kill_when_hung();
-        tokio::select! {
-            biased;
-            written = self.commands.write_all(&line) => written,
-            hung = hung => Err(hung),
-        }
-    }
-
-    fn kill_when_hung(&self) -> impl Future<Output = io::Error> + Send + use<> {
-        let process = HelperProcess(self.child.id().unwrap_or_default());
-        let clock = Arc::clone(&self.clock);
-        async move {
-            process.kill_when_hung(&*clock).await;
-            io::Error::other("it did not respond, and was killed")
-        }
-    }
-
     /// Sends the configuration changes to the proxy process, followed by a request to acknowledge them. `at` is the Raft
     /// log position of the assignments that they come from.
     async fn send_config(&mut self, config: &ProxyConfig, at: Position) -> io::Result<()> {
         for command in config.commands_since(&self.sent_config) {
-            self.send(&command).await?;
+            self.helper.send(&command).await?;
         }
         self.sent_config = config.clone();
         for (task, removed_at) in &mut self.busy {
@@ -343,7 +293,7 @@ impl ProxyProcess {
         }
         self.next += 1;
         self.pending_barriers.insert(self.next, at);
-        self.send(&ProxyCommand::Reach(self.next)).await
+        self.helper.send(&ProxyCommand::Reach(self.next)).await
     }
 
     fn handle_report(&mut self, report: ProxyReport, now: Position) {

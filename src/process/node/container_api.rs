@@ -26,6 +26,7 @@ use swarm_domain::access::AccessRole;
 use swarm_domain::access::swarm_api::{ROLES, node_socket, socket};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::assignment::{AssignmentItem, AssignmentSet};
+use swarm_env::helper_process::HelperSupervisor;
 use swarm_env::{AsyncTaskScope, files};
 use swarm_raft::Store;
 use swarm_runtime::StaleSocketMounts;
@@ -180,10 +181,11 @@ impl ContainerApiSockets {
             }
         }
         // The new process exits at once, unless the one that holds the socket is of a release that names no containers.
-        if is_first || UnixStream::connect(&path).await.is_err() {
-            relay::spawn(&path)?;
-            // Give the process a moment to start listening.
-            self.node.inner.env.clock.sleep(Duration::from_millis(200)).await;
+        let relay = HelperSupervisor::new("relay", path);
+        if is_first || relay.connect().await.is_err() {
+            let clock = &*self.node.inner.env.clock;
+            let started = clock.timeout(POLL_INTERVAL, relay.start_listener(clock, |it| it)).await;
+            started.map_err(std::io::Error::other)??;
         }
         Ok(())
     }

@@ -249,10 +249,7 @@ fn start_dns(
         port: settings.dns_port,
         node,
         upstreams: settings.upstream_dns.clone(),
-        fallback: Some(swarm_dns::DnsFallbackSettings {
-            run_dir: settings.run_dir.clone(),
-            record_for_downgrade: swarm_reverse_proxy::record_for_downgrade,
-        }),
+        fallback: Some(settings.run_dir.clone()),
     };
     let sources = swarm_dns::DnsRecordSources {
         assignments: agent.routes(),

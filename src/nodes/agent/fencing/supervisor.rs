@@ -101,7 +101,7 @@ impl WatchdogSupervisor {
             let has_writers = leader_timeout::has_at_most_once_task(&sets.borrow());
             tokio::select! {
                 biased;
-                // A new request gets a new response, which has the cluster's present format.
+                // The stop needs a suspension of its own, which the managers confirm after it has begun.
                 _ = stop.changed() => self.suspension.requested = None,
                 _ = sets.changed() => {}
                 _ = tasks.changed(), if has_writers => {}

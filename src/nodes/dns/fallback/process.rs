@@ -7,11 +7,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_env::helper_process::JsonChannel;
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::unix::AsyncFd;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Interest, Lines};
-use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, UdpSocket, UnixStream};
+use tokio::io::{AsyncWriteExt as _, Interest};
+use tokio::net::unix::OwnedWriteHalf;
+use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::watch;
 
 use super::ProcessSettings;
@@ -49,20 +50,17 @@ async fn run() -> io::Result<()> {
     let udp = std::net::UdpSocket::from(io::stdout().as_fd().try_clone_to_owned()?);
     let tcp = io::stderr().as_fd().try_clone_to_owned()?;
     let port = udp.local_addr()?.port();
-    let control = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-    control.set_nonblocking(true)?;
-    let (lines, pings) = UnixStream::from_std(control)?.into_split();
-    let mut lines = BufReader::new(lines).lines();
-    let ProcessSettings { upstreams, pid_file } = receive(&mut lines).await?;
+    let JsonChannel { mut receiver, writer: pings } = JsonChannel::from_stdin()?;
+    let ProcessSettings { upstreams, pid_file } = receiver.receive().await?;
     let mut replica = ZoneReplica::default();
-    replica.apply(receive(&mut lines).await?);
+    replica.apply(receiver.receive().await?);
     // Entering a container's network namespace needs privileges.
     let engine_resolvers = EngineResolvers(watch::Sender::default().subscribe());
     let (env, scope) = (Env::system(), AsyncTaskScope::root("dns"));
     let state = Arc::new(DnsServerState::new(env, port, scope, upstreams, engine_resolvers));
     let server = FallbackServer { udp, tcp, state, replica: watch::Sender::new(replica) };
     let daemon_exit = async {
-        while let Ok(update) = receive(&mut lines).await {
+        while let Ok(update) = receiver.receive().await {
             server.replica.send_modify(|replica| replica.apply(update));
         }
     };
@@ -77,13 +75,6 @@ async fn run() -> io::Result<()> {
         }
     };
     server.serve_until(pid_file_removal).await
-}
-
-async fn receive<T: serde::de::DeserializeOwned>(
-    lines: &mut Lines<BufReader<OwnedReadHalf>>,
-) -> io::Result<T> {
-    let line = lines.next_line().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
-    Ok(serde_json::from_str(&line)?)
 }
 
 impl FallbackServer {

@@ -13,12 +13,12 @@ use nix::sys::socket::{
     socket, sockopt,
 };
 use swarm_domain::service::Protocol;
+use swarm_env::helper_process::{control_socket, receive_command};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::Semaphore;
 
 use super::datagrams::UdpListener;
 use super::{PortProxyCommand, PortProxyReply, ProxiedPort, streams};
-use crate::child::{control_socket, receive_command, send_reply};
 
 /// The maximum number of concurrent TCP connections, and of UDP flows; lower if the host allows few open files.
 const MAX_CLIENTS: usize = 16_384;
@@ -66,7 +66,7 @@ async fn serve(env: Env) -> io::Result<()> {
     let mut listeners = BTreeMap::new();
     let mut program = None;
     loop {
-        let (command, stream) = tokio::select! {
+        let (command, mut stream) = tokio::select! {
             received = receive_command::<PortProxyCommand>(&control) => received?,
             () = shared.env.clock.sleep(DRAIN_POLL_INTERVAL), if listeners.is_empty() && program.is_some() => {
                 if shared.is_empty() {
@@ -83,9 +83,9 @@ async fn serve(env: Env) -> io::Result<()> {
                 let ports =
                     listeners.iter().map(|(published, listener)| (*published, listener.port));
                 let reply = PortProxyReply { process: std::process::id(), ports: ports.collect() };
-                send_reply(stream, &serde_json::to_string(&reply)?).await;
+                drop(stream.send_line(&serde_json::to_string(&reply)?).await);
             }
-            Err(error) => send_reply(stream, &error.to_string()).await,
+            Err(error) => drop(stream.send_line(&error.to_string()).await),
         }
     }
     // The daemon now starts another process, to which nftables redirects new clients.

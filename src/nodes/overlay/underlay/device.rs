@@ -20,13 +20,12 @@ use boringtun::device::tun::TunSocket;
 use boringtun::noise::errors::WireGuardError;
 use boringtun::noise::{Tunn, TunnResult};
 use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
-use swarm_env::helper_process::NOBODY;
+use swarm_env::helper_process::{NOBODY, control_socket, receive_command};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::UdpSocket;
 
-use super::super::child::{control_socket, receive_command, send_reply};
 use super::super::plan::WIREGUARD_INTERFACE;
 use super::datagrams::{self, MAX_BATCH, PacketBatch, receive};
 use super::peers::{TunnelPeer, TunnelPeers};
@@ -70,15 +69,15 @@ fn encode_reply(peer_stats: &Result<PeerStatsByKey, String>) -> String {
 /// Serves commands on the control socket that was passed as standard input.
 async fn serve() -> io::Result<()> {
     let control = control_socket()?;
-    let (command, stream) = receive_command::<TunnelConfig>(&control).await?;
+    let (command, mut stream) = receive_command::<TunnelConfig>(&control).await?;
     let device = match TunnelDevice::open(command.at) {
         Ok(device) => Arc::new(device),
         Err(error) => {
-            send_reply(stream, &encode_reply(&Err(error.to_string()))).await;
+            drop(stream.send_line(&encode_reply(&Err(error.to_string()))).await);
             return Err(error);
         }
     };
-    send_reply(stream, &encode_reply(&Ok(device.apply_command(&command)))).await;
+    drop(stream.send_line(&encode_reply(&Ok(device.apply_command(&command)))).await);
     // Drop privileges, which are no longer needed.
     setgroups(&[])?;
     setgid(Gid::from_raw(NOBODY))?;
@@ -94,14 +93,14 @@ async fn serve() -> io::Result<()> {
     scope.spawn("decrypt", async move { decryptor.decrypt_loop().await });
     scope.spawn("tick", async move { ticking.tick().await });
     loop {
-        let (next, stream) = tokio::select! {
+        let (next, mut stream) = tokio::select! {
             received = receive_command::<TunnelConfig>(&control) => received?,
             () = scope.cancelled() => return Ok(()),
         };
         if next.at != command.at {
             return Ok(()); // the daemon starts another process, which can take the address
         }
-        send_reply(stream, &encode_reply(&Ok(device.apply_command(&next)))).await;
+        drop(stream.send_line(&encode_reply(&Ok(device.apply_command(&next)))).await);
     }
 }
 

@@ -3,15 +3,15 @@
 use std::io;
 use std::path::Path;
 
+use swarm_env::helper_process::HelperSupervisor;
 use swarm_env::{AsyncTaskScope, Env};
 
 use super::{Error, PeerStatsByKey, TunnelConfig, failed};
-use crate::child::OverlayHelper;
 
 const ACT: &str = "start the userspace WireGuard process";
 
 /// Starts the userspace WireGuard process with a control socket.
-pub(super) fn open(helper: &OverlayHelper, scope: &AsyncTaskScope) -> Result<(), Error> {
+pub(super) fn open(helper: &HelperSupervisor, scope: &AsyncTaskScope) -> Result<(), Error> {
     if !Path::new("/dev/net/tun").exists() {
         let text =
             "the kernel supports neither WireGuard nor TUN devices: run `modprobe wireguard`";
@@ -24,7 +24,7 @@ pub(super) fn open(helper: &OverlayHelper, scope: &AsyncTaskScope) -> Result<(),
 /// process is not running.
 pub(super) async fn send_config(
     env: &Env,
-    helper: &OverlayHelper,
+    helper: &HelperSupervisor,
     command: &TunnelConfig,
 ) -> Option<Result<PeerStatsByKey, Error>> {
     let reply = helper.send_command(env, command).await?;

@@ -17,12 +17,11 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use swarm_domain::network::tunnel::TunnelKey;
-use swarm_env::helper_process::NOBODY;
+use swarm_env::helper_process::{HelperSupervisor, NOBODY, control_socket, receive_command};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-use super::super::child::{OverlayHelper, control_socket, receive_command, send_reply};
 use super::super::plan::NatRelayConfig;
 use super::WireGuardPrivateKey;
 use super::datagrams::{self, PacketBatch, receive};
@@ -41,7 +40,7 @@ type ObservedEndpoints = BTreeMap<TunnelKey, SocketAddr>;
 #[derive(Debug)]
 pub(super) struct TunnelRelay {
     pub(super) file: PathBuf,
-    pub(super) helper: OverlayHelper,
+    pub(super) helper: HelperSupervisor,
     secret: WireGuardPrivateKey,
 }
 
@@ -57,7 +56,7 @@ impl TunnelRelay {
     pub(super) fn open(run_dir: &Path, env: &Env) -> Self {
         let file = run_dir.join(KEY_FILE);
         let secret = WireGuardPrivateKey::open(&file, env);
-        Self { file, helper: OverlayHelper::new("tunnel-relay", run_dir.join(SOCKET)), secret }
+        Self { file, helper: HelperSupervisor::new("tunnel-relay", run_dir.join(SOCKET)), secret }
     }
 
     pub(super) fn key(&self) -> TunnelKey {
@@ -120,13 +119,13 @@ async fn serve() -> io::Result<()> {
     let socket = match datagrams::open(plan.at) {
         Ok(socket) => socket,
         Err(error) => {
-            send_reply(stream, &error.to_string()).await;
+            drop(stream.send_line(&error.to_string()).await);
             return Err(error);
         }
     };
     let table = Arc::new(Mutex::new(RelayTable::new(secret.0)));
     lock(&table).set_nodes(&plan.nodes);
-    send_reply(stream, "{}").await;
+    drop(stream.send_line("{}").await);
     let scope = AsyncTaskScope::root("relay");
     let shared_table = Arc::clone(&table);
     scope.spawn(
@@ -134,14 +133,14 @@ async fn serve() -> io::Result<()> {
         async move { forward_packets(&socket, &shared_table, &Env::system()).await },
     );
     loop {
-        let (command, stream) = receive_command::<RelayCommand>(&control).await?;
+        let (command, mut stream) = receive_command::<RelayCommand>(&control).await?;
         let Some(next) = command.plan.filter(|next| next.at == plan.at) else { return Ok(()) };
         let seen = {
             let mut table = lock(&table);
             table.set_nodes(&next.nodes);
             table.seen()
         };
-        send_reply(stream, &serde_json::to_string(&seen)?).await;
+        drop(stream.send_line(&serde_json::to_string(&seen)?).await);
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use nix::fcntl::{Flock, FlockArg};
 use swarm_api::{DaemonConnector, RelayProxy};
-use swarm_env::{AsyncTaskScope, Env, files, helper_process};
+use swarm_env::{AsyncTaskScope, Env, files};
 use tokio::net::UnixListener;
 
 use super::relay_caller::RelayCaller;
@@ -33,11 +33,6 @@ pub(super) fn copy_permissions(from: &Path, to: &Path) -> io::Result<()> {
     }
     chown(to, Some(wanted.uid()), Some(wanted.gid()))?;
     std::fs::set_permissions(to, wanted.permissions())
-}
-
-/// Starts the relay process of a socket.
-pub(super) fn spawn(socket: &Path) -> io::Result<()> {
-    helper_process::command("relay").arg(socket).spawn().map(drop)
 }
 
 /// Runs the relay process of a socket.

@@ -1,8 +1,7 @@
 //! The watchdog as a process, and the daemon's connection to it: lines of JSON on a Unix socket.
 //!
 //! The process has its own process group, and systemd's `KillMode=process` spares it. A restarted daemon keeps it, unless the
-//! program has changed. A file lock ensures that there is only one. On `SIGUSR1`, it lifts its deadlines and exits, for a
-//! downgrade.
+//! program has changed. A file lock ensures that there is only one.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -14,18 +13,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use nix::fcntl::{Flock, FlockArg};
-use nix::sys::signal::{Signal, kill};
 use nix::time::ClockId;
-use nix::unistd::Pid;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use swarm_domain::Timestamp;
 use swarm_domain::secret::Sensitive;
-use swarm_env::{AsyncTaskScope, Clock, Env, Instant, files, helper_process};
+use swarm_env::helper_process::{HelperProcess, HelperSupervisor, JsonChannel};
+use swarm_env::{AsyncTaskScope, Clock, Env, Instant, files};
 use swarm_transport::{DirectTunnelConnector, ManagerLink};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 
 use super::containers::HostContainers;
@@ -36,7 +31,7 @@ use crate::AgentSettings;
 const SOCKET_FILE: &str = "lease-watchdog.sock";
 /// How long a new watchdog waits for its predecessor to exit.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
-/// The pause between two attempts to take the lock, to connect to a new watchdog, or to accept a connection.
+/// The pause between two attempts to take the lock, or to accept a connection.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How often a watchdog without a daemon checks that its socket has not been removed.
 const SOCKET_CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -71,7 +66,7 @@ impl Clock for BootClock {
 #[derive(Debug)]
 pub struct WatchdogProcess {
     clock: BootClock,
-    socket: PathBuf,
+    supervisor: HelperSupervisor,
     renewal_record: PathBuf,
     /// The source of the node's identity.
     link: Arc<dyn ManagerLink>,
@@ -80,7 +75,7 @@ pub struct WatchdogProcess {
 
 #[derive(Debug)]
 struct Connection {
-    stream: BufReader<UnixStream>,
+    channel: JsonChannel,
     is_same_program: bool,
     identity: Option<Sensitive>,
 }
@@ -89,7 +84,7 @@ impl WatchdogProcess {
     pub fn new(env: &Env, settings: &AgentSettings, link: Arc<dyn ManagerLink>) -> Self {
         Self {
             clock: BootClock(Arc::clone(&env.clock)),
-            socket: settings.run_dir.join(SOCKET_FILE),
+            supervisor: supervisor(&settings.run_dir),
             renewal_record: renewal_record::path(&settings.data_dir),
             link,
             connection: Mutex::default(),
@@ -98,30 +93,23 @@ impl WatchdogProcess {
 
     /// Kills the watchdog of a node whose agent does not run.
     pub(crate) async fn kill_leftover(run_dir: &Path) {
-        kill_listener(&run_dir.join(SOCKET_FILE)).await;
+        supervisor(run_dir).kill_listener().await;
     }
 
     async fn connect(&self) -> io::Result<Connection> {
-        let stream = UnixStream::connect(&self.socket).await?;
-        let program = |pid: Pid| {
+        let stream = self.supervisor.connect().await?;
+        let program = |HelperProcess(pid)| {
             std::fs::metadata(format!("/proc/{pid}/exe")).map(|it| (it.dev(), it.ino())).ok()
         };
-        let other = peer_of(&stream).and_then(program);
-        let is_same_program = other.is_none() || other == program(Pid::this());
-        Ok(Connection { stream: BufReader::new(stream), is_same_program, identity: None })
+        let other = HelperProcess::of_peer(&stream).and_then(program);
+        let is_same_program =
+            other.is_none() || other == program(HelperProcess(std::process::id()));
+        Ok(Connection { channel: JsonChannel::new(stream), is_same_program, identity: None })
     }
 }
 
-fn peer_of(stream: &UnixStream) -> Option<Pid> {
-    stream.peer_cred().ok()?.pid().filter(|it| *it > 0).map(Pid::from_raw)
-}
-
-async fn kill_listener(socket: &Path) {
-    if let Some(pid) = UnixStream::connect(socket).await.ok().as_ref().and_then(peer_of)
-        && kill(pid, Signal::SIGKILL).is_ok()
-    {
-        files::remove(socket).ok();
-    }
+fn supervisor(run_dir: &Path) -> HelperSupervisor {
+    HelperSupervisor::new("lease-watchdog", run_dir.join(SOCKET_FILE))
 }
 
 #[async_trait]
@@ -147,46 +135,23 @@ impl WatchdogLink for WatchdogProcess {
         }
         let identity = current.as_ref().filter(|_| current != connection.identity);
         let identity = identity.map(|it| String::from_utf8_lossy(it.expose()).into_owned());
-        send(&mut connection.stream, &ControlMessage { request, identity }).await?;
-        let table = receive(&mut connection.stream).await?;
+        connection.channel.send(&ControlMessage { request, identity }).await?;
+        let table = connection.channel.receiver.receive().await?;
         *self.connection.lock().await = Some(Connection { identity: current, ..connection });
         Ok(table)
     }
 
     async fn start(&self) -> io::Result<()> {
-        let mut command = helper_process::command("lease-watchdog");
-        command.arg0("swarm").arg(std::path::absolute(&self.socket)?);
-        command.arg(std::path::absolute(&self.renewal_record)?);
-        command.envs(std::env::var_os("PATH").map(|it| ("PATH", it)));
-        let mut child = command.spawn()?;
-        while UnixStream::connect(&self.socket).await.is_err() {
-            if let Some(status) = child.try_wait()? {
-                return Err(io::Error::other(format!("it has ended with {status}")));
-            }
-            self.clock.sleep(RETRY_DELAY).await;
-        }
-        Ok(())
+        let record = std::path::absolute(&self.renewal_record)?;
+        let path = std::env::var_os("PATH").map(|it| ("PATH", it));
+        self.supervisor
+            .start_listener(&self.clock, |it| it.arg0("swarm").arg(record).envs(path))
+            .await
     }
 
     async fn kill(&self) {
         *self.connection.lock().await = None;
-        kill_listener(&self.socket).await;
-    }
-}
-
-async fn send(
-    stream: &mut BufReader<UnixStream>,
-    value: &(impl Serialize + Sync),
-) -> io::Result<()> {
-    let line = serde_json::to_string(value)? + "\n";
-    stream.write_all(line.as_bytes()).await
-}
-
-async fn receive<T: DeserializeOwned>(stream: &mut BufReader<UnixStream>) -> io::Result<T> {
-    let mut line = String::new();
-    match stream.read_line(&mut line).await? {
-        0 => Err(io::Error::other("it has exited")),
-        _ => Ok(serde_json::from_str(&line)?),
+        self.supervisor.kill_listener().await;
     }
 }
 
@@ -223,14 +188,8 @@ async fn serve(socket: &Path, record: &Path) -> io::Result<()> {
             }
         }
     };
-    let mut downgrade = signal(SignalKind::user_defined1())?;
     tokio::select! {
         biased;
-        _ = downgrade.recv() => {
-            let config = watchdog.state().table.config_without_deadlines();
-            watchdog.handle(WatchdogRequest::Configure(Box::new(config)));
-            Ok(())
-        }
         () = watchdog.run() => Ok(()),
         () = renewal_record::keep(&watchdog, record, &scope) => Ok(()),
         () = control => Ok(()),
@@ -253,14 +212,14 @@ async fn serve_daemon(
     stream: UnixStream,
     scope: &AsyncTaskScope,
 ) -> io::Result<()> {
-    let mut stream = BufReader::new(stream);
+    let mut channel = JsonChannel::new(stream);
     loop {
-        let ControlMessage { request, identity } = receive(&mut stream).await?;
+        let ControlMessage { request, identity } = channel.receiver.receive().await?;
         if let Some(pem) = identity {
             let connector =
                 DirectTunnelConnector::from_pem(&pem, watchdog.env.clone(), scope.clone());
             watchdog.connector.send_replace(connector);
         }
-        send(&mut stream, &watchdog.handle(request)).await?;
+        channel.send(&watchdog.handle(request)).await?;
     }
 }

@@ -175,17 +175,6 @@ impl VolumeLeaseTable {
         tasks.filter_map(|(task, _)| self.writers.get(task))
     }
 
-    /// The configuration that leaves the running tasks to a daemon that has no watchdog.
-    pub(crate) fn config_without_deadlines(&self) -> WatchdogConfig {
-        let mut config = self.config.clone();
-        for (task, writer) in &mut config.writers {
-            if self.writers.get(task).is_some_and(|it| it.permit < WritePermit::Paused) {
-                writer.mode = FencingMode::NoSuccessor;
-            }
-        }
-        config
-    }
-
     /// What the watchdog is unable to do, if anything.
     pub(crate) fn error(&self) -> Option<String> {
         let listener = self.listener_error.iter().filter(|_| self.config.listener.is_some());
