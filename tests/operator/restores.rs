@@ -58,7 +58,7 @@ impl TestCluster {
             managers.iter().filter_map(|it| state.nodes.remove(&host_id(*it))).collect();
         let record = state.restore_record(self.env.clock.now(), removed.iter());
         let spec = &mut Arc::make_mut(state.cluster.as_mut().unwrap()).spec;
-        spec.last_restore = record;
+        spec.last_restore = Some(record);
         let labelled = removed.iter().filter(|it| !it.spec.labels.is_empty());
         spec.former_managers.extend(labelled.map(|it| FormerManager {
             hostname: it.title(),

@@ -58,12 +58,6 @@ async fn change(
     app.change(by, decide).await
 }
 
-fn has_exec_grant(access: &AccessSpec) -> bool {
-    let mut of_providers = access.providers.iter().flat_map(|provider| &provider.grants);
-    access.accounts.iter().flat_map(|account| &account.grants).any(|grant| grant.exec)
-        || of_providers.any(|it| matches!(&it.to, Entitlement::Role(grant) if grant.exec))
-}
-
 /// Creates an account without any permissions.
 pub async fn create(app: &App, by: &ChangeOrigin, new: &Account) -> Result<(), Error> {
     change(app, by, |access| access.add(new.clone())).await

@@ -26,7 +26,6 @@ mod encryption;
 mod error;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixtures;
-mod formats;
 mod freshness;
 pub mod git_sources;
 mod image_volumes;

@@ -21,7 +21,7 @@ use swarm_domain::cluster::alert::Alert;
 use swarm_domain::cluster::notification::NotificationLog;
 use swarm_domain::node::usage::{UsageQuery, UsageReportKind};
 use swarm_domain::service::autoscale::ServiceUsage;
-use swarm_domain::{Cluster, Format, ServiceId, TaskState};
+use swarm_domain::{Cluster, ServiceId, TaskState};
 use swarm_env::Env;
 use swarm_health::HealthInputs;
 use swarm_health::alerts::{self, AlertEvaluator, UsageSample};

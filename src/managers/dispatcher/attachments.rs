@@ -308,7 +308,7 @@ mod tests {
     /// A cluster with the network `net2`, which containers may join, and `net3`, which they may not.
     async fn store(env: &Env) -> Store {
         let store = Store::in_memory(env.clone());
-        let cluster = Cluster { format: Format::NEWEST, ..fixed::cluster() };
+        let cluster = Cluster { format: swarm_domain::Format::NEWEST, ..fixed::cluster() };
         let open = Network { attachable: true, ..fixed::network(2) };
         let changes = vec![
             fixed::create(cluster),

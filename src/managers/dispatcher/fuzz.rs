@@ -137,13 +137,13 @@ async fn talk(
 #[tokio::test(start_paused = true)]
 async fn timed_out_session_is_not_reported_as_closed() {
     let node = NodeId::from_bytes([4; 16]);
-    let hello = Hello {
+    let hello = swarm_wire::node::Hello {
         description_json: b"{}".to_vec().into(),
-        format: Format::NEWEST.0,
-        ..Hello::default()
+        format: swarm_domain::Format::NEWEST.0,
+        ..Default::default()
     };
     let hello = AgentMessage {
-        kind: Some(swarm_wire::node::agent_message::Kind::Hello(Hello {
+        kind: Some(swarm_wire::node::agent_message::Kind::Hello(swarm_wire::node::Hello {
             addr: vec![10, 0, 0, 1].into(),
             ..hello
         })),

@@ -78,7 +78,7 @@ mod tests {
         let time =
             |seconds: i64| Timestamp((1_800_000_000 + seconds).unsigned_abs() * 1_000_000_000);
         let mut cluster = small().cluster.unwrap().as_ref().clone();
-        (cluster.format, cluster.meta.created_at) = (Format::NEWEST, time(0));
+        (cluster.format, cluster.meta.created_at) = (swarm_domain::Format::NEWEST, time(0));
         let nodes = (1..=nodes).map(|it| Object::Node(Arc::new(node(it))));
         let state = State::restore(
             Position::default(),

@@ -131,14 +131,11 @@ impl LogFlags {
         let mut interrupted = std::pin::pin!(os::interrupted());
         let mut failures = Vec::new();
         while !open.is_empty() {
-            let end = open.iter().filter_map(|it| it.search.as_ref()?.deadline()).max();
-            let left = end.filter(|_| request.follows()).map(|end| end.since(os::now()));
             let next = select_all(open.iter_mut().map(|it| Box::pin(it.stream.next())));
             let (bytes, index) = tokio::select! {
                 biased;
                 () = &mut interrupted => return Ok(()),
                 (bytes, index, _) = next => (bytes?, index),
-                () = os::sleep(left.unwrap_or_default()), if left.is_some() => break,
             };
             let one = &mut open[index];
             // The other services of a stack are still read when the logs of one are incomplete.

@@ -1,9 +1,9 @@
 //! Tests of webhooks against a real HTTP server.
 
 use serde_json::Value;
-use swarm_domain::Timestamp;
 use swarm_domain::cluster::alert::{AlertKey, AlertMetric, AlertSubject, FiringAlert};
 use swarm_domain::cluster::notification::{AlertChannel, AlertPayload, Notification};
+use swarm_domain::{Format, Timestamp};
 use swarm_env::AsyncTaskScope;
 use swarm_state::fixtures::{cluster, put};
 use swarm_transport::deliver_alert;

@@ -26,7 +26,7 @@ use swarm_raft::Store;
 use swarm_state::volumes::failover::{
     FailoverGroup, FailoverPlan, FailoverStep, StandbyAttempts, standby_on,
 };
-use swarm_state::{Change, Object, Precondition, State, View};
+use swarm_state::{Change, Object, Precondition, View};
 use tokio::sync::watch;
 
 use super::steady_clock::SteadyClock;
@@ -126,10 +126,7 @@ async fn assign_standby(
                 let node = group.standby().ok_or_else(changed_meanwhile)?.node;
                 let verb = if is_withdrawn { "withdrawing" } else { "reinstating" };
                 tracing::info!(volume = key.volume, node.id = %node, "{verb} a standby copy");
-                return Ok(edit_standby(&read.view, &group, node, |it| StandbyCopy {
-                    is_withdrawn,
-                    ..it
-                }));
+                return Ok(edit_standby(&group, node, |it| StandbyCopy { is_withdrawn, ..it }));
             }
             FailoverStep::Wait
             | FailoverStep::UpdateStandby(_)
@@ -186,8 +183,7 @@ async fn update_or_fail_over(
     tracing::warn!(volume = key.volume, %error, "failed to update or activate a standby copy");
     let failed = |it: StandbyCopy| StandbyCopy { error: error.message.clone(), ..it };
     let origin = ChangeOrigin::daemon();
-    let recorded = app
-        .change(&origin, |read| Ok(edit_standby(&read.view, &key.find(&read.view)?, to, failed)));
+    let recorded = app.change(&origin, |read| Ok(edit_standby(&key.find(&read.view)?, to, failed)));
     if let Err(error) = recorded.await {
         tracing::debug!(volume = key.volume, %error, "failed to record the error of a standby copy");
     }
@@ -224,7 +220,6 @@ async fn stop_writers(
 
 /// Returns the changes that edit a group's standby copies on the node `to`.
 fn edit_standby(
-    state: &State,
     group: &FailoverGroup<'_>,
     to: NodeId,
     edit: impl Fn(StandbyCopy) -> StandbyCopy,

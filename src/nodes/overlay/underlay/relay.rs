@@ -114,7 +114,8 @@ pub fn run() -> ExitCode {
 /// Serves commands on the control socket that was passed as standard input.
 async fn serve() -> io::Result<()> {
     let control = control_socket()?;
-    let (RelayCommand { secret, plan }, stream) = receive_command::<RelayCommand>(&control).await?;
+    let (RelayCommand { secret, plan }, mut stream) =
+        receive_command::<RelayCommand>(&control).await?;
     let Some(plan) = plan else { return Ok(()) };
     let socket = match datagrams::open(plan.at) {
         Ok(socket) => socket,

@@ -12,7 +12,7 @@ use swarm_domain::task::log_filter::{FILTER_APPLIED_HEADER, LogFilter, container
 use swarm_values::UsageError;
 
 use super::LogFlags;
-use super::search::{LogAttributes, LogSearch, ManagerLogFilterSupport};
+use super::search::{LogAttributes, LogSearch};
 use crate::events::unix_time;
 use crate::os;
 
@@ -96,11 +96,6 @@ impl LogRequest {
         Ok(Self { query, filter })
     }
 
-    /// Whether the log request keeps streaming new lines (`--follow`).
-    pub(super) const fn follows(&self) -> bool {
-        self.query.follow
-    }
-
     /// Opens a log stream for each named service or task. Those that lack the container selected by `--container`, or a
     /// previous task for `--previous`, are skipped, unless that leaves none.
     pub(super) async fn open_all(
@@ -158,19 +153,14 @@ impl LogRequest {
             self.query.follow = false;
         }
         let stream = client.stream_logs(source.kind, &source.id, &self.query).await?;
-        let is_applied = stream.headers.contains_key(FILTER_APPLIED_HEADER);
-        if self.query.previous && !is_applied {
+        if (is_filtered || self.query.previous)
+            && !stream.headers.contains_key(FILTER_APPLIED_HEADER)
+        {
             bail!(
-                "the manager's release does not support --previous: upgrade it, or pass the ID of an ended task from \
-                 `swarm service ps`"
+                "the manager cannot select log lines: leave out the filters, or see `swarm upgrade`"
             );
         }
-        let filtering = if is_applied {
-            ManagerLogFilterSupport::Applied
-        } else {
-            ManagerLogFilterSupport::Ignored
-        };
-        let search = is_filtered.then(|| LogSearch::new(self.filter, filtering, printed));
+        let search = is_filtered.then(|| LogSearch::new(&self.filter, printed));
         Ok(OpenLogSource {
             source,
             stream,
@@ -250,7 +240,7 @@ mod tests {
         assert_eq!(counts("logs -n 5 --grep a"), ("all".to_owned(), Some(5)));
         assert_eq!(counts("logs -n 5 --until 1h"), ("all".to_owned(), Some(5)));
         assert_eq!(counts("logs -n 0 --grep a -f"), ("0".to_owned(), None));
-        assert!(!request("logs -f --until 1h").unwrap().follows());
+        assert!(!request("logs -f --until 1h").unwrap().query.follow);
         for line in
             ["logs --grep a(", "logs --since 1h --until 2h", "logs --until soon", "logs -p -f"]
         {

@@ -38,7 +38,7 @@ pub(super) async fn run(
             let now = find_unchanged(&read.view, key, group, to)?;
             let updated =
                 |it| StandbyCopy { copied: as_of, error: String::new(), after_stop, serial, ..it };
-            Ok(edit_standby(&read.view, &now, to, updated))
+            Ok(edit_standby(&now, to, updated))
         })
         .await?;
         return install(app, group.copies(), to, as_of).await;

@@ -4,7 +4,7 @@ use swarm_domain::access::{AccessRole, Account, RoleGrant, STACK};
 use swarm_domain::cluster::stack_limits::StackLimits;
 use swarm_domain::route::{Middleware, Route, RouteRule, RouteTable};
 use swarm_domain::service::Mode;
-use swarm_domain::{Cluster, Service};
+use swarm_domain::{Cluster, Format, Service};
 
 use super::*;
 use crate::fixtures::{commit, create, put, service_id, small};

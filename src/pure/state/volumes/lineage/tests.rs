@@ -1,7 +1,7 @@
 //! Tests of the claims of a restored cluster. The model-based test plays restores with the planner and the use cases.
 
 use swarm_domain::volume::copy::NonCurrentCopyMarker;
-use swarm_domain::{ClaimId, Cluster};
+use swarm_domain::{ClaimId, Cluster, Format};
 
 use super::*;
 use crate::fixtures::{cluster, commit, node, node_id, put, small};
