@@ -14,8 +14,8 @@ use swarm_runtime::{Error, NameServerChange, Runtime, StandaloneContainer};
 use tokio::sync::{Notify, watch};
 
 use super::AgentHandle;
+use super::channels::NetworkChannels;
 use super::runner::TaskRunnerContext;
-use super::shared_state::SharedState;
 use super::step::DesiredTaskState;
 use crate::task_assignment::TaskAssignment;
 
@@ -32,19 +32,19 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 impl AgentHandle {
     /// Watches the network namespaces, by address, of the containers that bypass the engine's DNS server.
     pub fn engine_resolvers(&self) -> watch::Receiver<BTreeMap<IpAddr, PathBuf>> {
-        self.shared.engine_resolvers.subscribe()
+        self.channels.network.engine_resolvers.subscribe()
     }
 
     /// Changes the DNS servers of a standalone container with this address, without waiting for its attachment task.
     pub async fn set_name_server(&self, container: &str, addr: Ipv4Addr, change: NameServerChange) {
-        set_name_server(&*self.deps.runtime, &self.shared, container, addr, change).await;
+        set_name_server(&*self.deps.runtime, &self.channels.network, container, addr, change).await;
     }
 }
 
 /// Adds this node's DNS server for a network to the DNS configuration of a standalone container with this address, or removes it.
 async fn set_name_server(
     runtime: &dyn Runtime,
-    shared: &SharedState,
+    network: &NetworkChannels,
     container: &str,
     addr: Ipv4Addr,
     change: NameServerChange,
@@ -57,7 +57,7 @@ async fn set_name_server(
             return tracing::warn!(%error, container, "cannot set the container's DNS server: it may fail to resolve service names");
         }
     };
-    shared.engine_resolvers.send_modify(|all| match (change, namespace) {
+    network.engine_resolvers.send_modify(|all| match (change, namespace) {
         (NameServerChange::Add(_), Some(namespace)) => drop(all.insert(addr, namespace)),
         // The DNS server waits for the new namespace of a container that is restarting.
         (NameServerChange::Add(_), None) => {}
@@ -89,11 +89,11 @@ impl NetworkAttachmentTaskRunner {
     /// Runs the network attachment task until it is no longer assigned to this node.
     pub(super) async fn run(mut self) {
         let clock = self.context.env.clock.clone();
-        let shared = Arc::clone(&self.context.shared);
-        let mut networks = shared.networks.subscribe();
+        let channels = Arc::clone(&self.context.channels);
+        let mut networks = channels.network.status.subscribe();
         // When the reservation ends; `None` while the container exists.
         let mut deadline = Some(clock.instant().after(RESERVATION_TTL));
-        let arrived = shared.assignments.borrow().position;
+        let arrived = channels.assignments.set.borrow().position;
         let mut joined = None;
         loop {
             let goal = self.wanted.borrow_and_update().goal;
@@ -114,7 +114,7 @@ impl NetworkAttachmentTaskRunner {
                     match self.find_container().await {
                         Ok(Some(found)) => {
                             // The container may have just been started, and the network reconciler must find its bridge port.
-                            shared.container_started();
+                            channels.tasks.container_started();
                             self.set_name_server(&found, NameServerChange::Add(found.gateway))
                                 .await;
                             let has_exited = found.container.has_exited;
@@ -145,13 +145,13 @@ impl NetworkAttachmentTaskRunner {
         if let Some(joined) = joined {
             self.leave(&joined).await;
         }
-        shared.forget(self.task);
+        channels.tasks.forget(self.task);
     }
 
     /// Removes the network's DNS server from the container, unless the container has been attached to the network again.
     async fn leave(&self, joined: &AttachedContainer) {
-        let shared = &self.context.shared;
-        let set = Arc::clone(&shared.assignments.borrow());
+        let channels = &self.context.channels;
+        let set = Arc::clone(&channels.assignments.set.borrow());
         let is_successor = |task: &&Arc<Task>| {
             let key = set.spec(task.service, task.spec).and_then(|it| it.spec.attached());
             task.id != self.task && task.is_live() && key == Some(joined.key.as_str())
@@ -161,14 +161,14 @@ impl NetworkAttachmentTaskRunner {
         match addresses.find(|it| it.network == joined.network) {
             None => self.set_name_server(joined, NameServerChange::Remove(joined.gateway)).await,
             Some(next) if next.addr == addr => {}
-            Some(_) => shared.engine_resolvers.send_modify(|all| drop(all.remove(&addr))),
+            Some(_) => channels.network.engine_resolvers.send_modify(|all| drop(all.remove(&addr))),
         }
     }
 
     async fn set_name_server(&self, attached: &AttachedContainer, change: NameServerChange) {
         set_name_server(
             &*self.context.runtime,
-            &self.context.shared,
+            &self.context.channels.network,
             &attached.container.id,
             attached.addr,
             change,
@@ -181,7 +181,7 @@ impl NetworkAttachmentTaskRunner {
         let Some(inputs) = self.wanted.borrow().inputs.clone() else { return Ok(None) };
         for address in &inputs.task.addresses {
             let network =
-                self.context.shared.networks.borrow().ready.get(&address.network).cloned();
+                self.context.channels.network.status.borrow().ready.get(&address.network).cloned();
             let (Some(network), IpAddr::V4(addr)) = (network, address.addr) else {
                 return Err(Error::Transient("its network is not ready".to_owned()));
             };
@@ -200,7 +200,7 @@ impl NetworkAttachmentTaskRunner {
     fn is_ready(&self, arrived: Position) -> bool {
         let wanted = self.wanted.borrow();
         let Some(inputs) = &wanted.inputs else { return false };
-        let networks = self.context.shared.networks.borrow();
+        let networks = self.context.channels.network.status.borrow();
         networks.applied >= arrived && inputs.networks().all(|id| networks.ready.contains_key(&id))
     }
 
@@ -221,6 +221,6 @@ impl NetworkAttachmentTaskRunner {
     async fn publish(&mut self, status: TaskStatus) {
         let at = self.context.env.clock.now().max(self.status.at.after(Duration::from_nanos(1)));
         self.status = TaskStatus { at, ..status };
-        self.context.shared.report(self.task, self.status.clone()).await;
+        self.context.channels.tasks.report(self.task, self.status.clone()).await;
     }
 }

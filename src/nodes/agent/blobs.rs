@@ -31,7 +31,7 @@ use swarm_transport::ManagerLink;
 use self::locks::KeyedLocks;
 use self::store::BlobStore;
 use super::AgentDependencies;
-use super::shared_state::SharedState;
+use super::channels::BlobInputs;
 
 /// The name of the blob store's directory in the agent's data directory.
 const STORE_DIRECTORY: &str = "blobs";
@@ -64,7 +64,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub(super) struct BlobService {
     env: Env,
-    shared: Arc<SharedState>,
+    channels: Arc<BlobInputs>,
     runtime: Arc<dyn Runtime>,
     link: Arc<dyn ManagerLink>,
     scope: AsyncTaskScope,
@@ -81,13 +81,13 @@ impl BlobService {
     /// Creates the service, and starts removing expired files. The store's directory is created by the first write.
     pub(super) fn start(
         deps: &AgentDependencies,
-        shared: &Arc<SharedState>,
+        channels: &Arc<BlobInputs>,
         data_dir: &Path,
         scope: &AsyncTaskScope,
     ) -> Self {
         let service = Self {
             env: deps.env.clone(),
-            shared: Arc::clone(shared),
+            channels: Arc::clone(channels),
             runtime: Arc::clone(&deps.runtime),
             link: Arc::clone(&deps.link),
             scope: scope.child("blobs"),

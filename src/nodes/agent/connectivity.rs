@@ -18,23 +18,28 @@ use std::sync::Arc;
 use swarm_domain::NodeId;
 
 use super::AgentHandle;
+use super::channels::ConnectivityInputs;
 
 impl AgentHandle {
     /// Starts the checks that run for as long as the agent does.
     pub(super) fn spawn_connectivity_checks(&self) {
         let (env, node, work) = (&self.deps.env, self.settings.node, &self.work);
-        let shared = || Arc::clone(&self.shared);
-        let probes = silent_nodes::run(env.clone(), Arc::clone(&self.deps.overlay), shared(), node);
+        let channels = || ConnectivityInputs::of(&self.channels);
+        let probes =
+            silent_nodes::run(env.clone(), Arc::clone(&self.deps.overlay), channels(), node);
         work.spawn("silent node probes", probes);
-        work.spawn("backend checks", backends::run(env.clone(), shared(), node, work.clone()));
-        work.spawn("listener checks", primary_listeners::run(env.clone(), shared(), work.clone()));
+        work.spawn("backend checks", backends::run(env.clone(), channels(), node, work.clone()));
+        work.spawn(
+            "listener checks",
+            primary_listeners::run(env.clone(), channels(), work.clone()),
+        );
         let overlay = Arc::clone(&self.deps.overlay);
-        work.spawn("overlay probes", prober::run(env.clone(), overlay, shared(), node));
+        work.spawn("overlay probes", prober::run(env.clone(), overlay, channels(), node));
     }
 
     /// Probes nodes through the overlay networks that this node shares with them, and returns those that respond on every path.
     pub async fn probe_nodes(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        let set = self.shared.assignments.borrow().clone();
+        let set = self.channels.assignments.set.borrow().clone();
         let paths = peers::paths_to(&set, self.settings.node, nodes);
         peers::responding(&self.deps.env, &*self.deps.overlay, &paths, peers::PROBE_TIMEOUT).await
     }

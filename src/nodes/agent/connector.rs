@@ -15,11 +15,11 @@ use swarm_runtime::Runtime;
 use swarm_transport::{LinkError, ManagerLink};
 use tokio::sync::mpsc;
 
+use super::channels::{LogInputs, SessionInputs, publish_if_changed};
 use super::fencing;
 use super::reconnect::{Reconnector, SessionClient, SessionFailure, SlowSessions, in_order};
 use super::session::{ManagerSession, SessionEndReason};
 use super::session_migration::SessionMigrationBackoff;
-use super::shared_state::{SharedState, publish_if_changed};
 use super::tunnels::TunnelServer;
 use super::usage::PendingUsageQuery;
 
@@ -30,7 +30,8 @@ const DESCRIPTION_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct ManagerConnector {
     pub(super) env: Env,
-    pub(super) shared: Arc<SharedState>,
+    pub(super) channels: Arc<SessionInputs>,
+    pub(super) log_inputs: Arc<LogInputs>,
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) link: Arc<dyn ManagerLink>,
     /// Serves the managers' tunnel requests.
@@ -58,7 +59,7 @@ impl ManagerConnector {
             let failure = match reconnector.connect().await {
                 Ok(session) => {
                     let (addr, ended) = self.run_sessions(session, &mut migration).await;
-                    self.shared.connected.send_replace(None);
+                    self.channels.session.connected.send_replace(None);
                     if matches!(ended, SessionEndReason::Leaving) {
                         return;
                     }
@@ -70,12 +71,12 @@ impl ManagerConnector {
                 }
                 // Another attempt could succeed while the other host reconnects.
                 Err(SessionFailure::Duplicate) => {
-                    self.shared.is_duplicate.send_replace(true);
+                    self.channels.session.is_duplicate.send_replace(true);
                     return;
                 }
                 Err(failure) => failure,
             };
-            publish_if_changed(&self.shared.removed, failure == SessionFailure::Removed);
+            publish_if_changed(&self.channels.session.removed, failure == SessionFailure::Removed);
         }
     }
 
@@ -98,7 +99,7 @@ impl ManagerConnector {
                 Err(ended) => return (addr, ended),
             };
             tracing::info!(from = %addr, to = %session.addr(), "moving the session to a manager on another node");
-            self.shared.connected.send_replace(None);
+            self.channels.session.connected.send_replace(None);
         }
     }
 
@@ -122,7 +123,7 @@ impl ManagerConnector {
 
     /// Whether a manager runs on this node, in the same process as this agent.
     pub(super) fn is_own(&self, manager: SocketAddr) -> bool {
-        manager.ip() == *self.shared.addr.borrow()
+        manager.ip() == *self.channels.address.advertised.borrow()
     }
 }
 
@@ -131,7 +132,7 @@ impl SessionClient for ManagerConnector {
 
     fn prepare(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            let mut descriptions = self.shared.description.subscribe();
+            let mut descriptions = self.channels.reports.description.subscribe();
             let described = descriptions.wait_for(Option::is_some);
             // If the engine's description is late, the Hello message has the description that is known by then.
             drop(self.env.clock.timeout(DESCRIPTION_TIMEOUT, described).await);
@@ -139,8 +140,8 @@ impl SessionClient for ManagerConnector {
     }
 
     fn managers_in_order(&self, lost: Option<SocketAddr>) -> Vec<SocketAddr> {
-        let known = self.shared.managers.borrow().iter().map(|(_, addr)| *addr).collect();
-        let own = *self.shared.addr.borrow();
+        let known = self.channels.session.managers.borrow().iter().map(|(_, addr)| *addr).collect();
+        let own = *self.channels.address.advertised.borrow();
         in_order(known, own, lost, self.env.entropy.number())
     }
 
@@ -152,7 +153,7 @@ impl SessionClient for ManagerConnector {
 
     fn reconnect_delay(&self) -> Duration {
         // Such a task is fenced unless heartbeats are acknowledged in time.
-        if fencing::has_at_most_once_task(&self.shared.assignments.borrow()) {
+        if fencing::has_at_most_once_task(&self.channels.assignments.set.borrow()) {
             return Duration::ZERO;
         }
         Duration::from_millis(self.reconnect_ms.load(Ordering::Relaxed).into())

@@ -34,7 +34,7 @@ use tokio::sync::watch;
 use self::client::CsiClient;
 use self::discovery::PluginSource;
 use self::records::{MountDirectory, MountRecord};
-use super::shared_state::SharedState;
+use super::channels::CsiInputs;
 use super::{AgentDependencies, AgentSettings};
 
 /// How often each plugin is asked whether it is ready.
@@ -47,7 +47,7 @@ const UNUSED_MOUNT_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct CsiPlugins {
     env: Env,
-    shared: Arc<SharedState>,
+    channels: Arc<CsiInputs>,
     scope: AsyncTaskScope,
     sources: watch::Sender<BTreeMap<String, PluginSource>>,
     directory: MountDirectory,
@@ -69,7 +69,7 @@ impl CsiPlugins {
     /// Reads the mounts of an earlier agent process, and starts to probe the plugins.
     pub(super) fn start(
         deps: &AgentDependencies,
-        shared: &Arc<SharedState>,
+        channels: &Arc<CsiInputs>,
         settings: &AgentSettings,
         scope: &AsyncTaskScope,
     ) -> Arc<Self> {
@@ -77,7 +77,7 @@ impl CsiPlugins {
         let records = directory.read_all();
         let mounted = records.iter().filter(|(_, it)| it.is_mounted);
         let mounted = mounted.map(|(id, it)| (*id, it.generation)).collect_map();
-        shared.csi.send_modify(|report| report.mounted = mounted);
+        channels.reports.csi.send_modify(|report| report.mounted = mounted);
         let policy = settings.node_policy.clone();
         // A task may be created before the engine has listed its plugins.
         for published in records.values().filter_map(|it| it.published.as_ref()?.parent()) {
@@ -85,7 +85,7 @@ impl CsiPlugins {
         }
         let plugins = Arc::new(Self {
             env: deps.env.clone(),
-            shared: Arc::clone(shared),
+            channels: Arc::clone(channels),
             scope: scope.clone(),
             sources: watch::Sender::new(discovery::merge(&settings.csi_plugins, Vec::new())),
             directory,
@@ -248,7 +248,7 @@ impl CsiPlugins {
     async fn store(&self, volume: ClusterVolumeId, record: MountRecord) -> Result<(), CsiError> {
         let written = record.clone();
         self.change_files(move |directory| directory.write(volume, &written)).await?;
-        self.shared.csi.send_if_modified(|report| match record.is_mounted {
+        self.channels.reports.csi.send_if_modified(|report| match record.is_mounted {
             true => report.mounted.insert(volume, record.generation) != Some(record.generation),
             false => report.mounted.remove(&volume).is_some(),
         });
@@ -271,7 +271,7 @@ impl CsiPlugins {
     /// Whether a task on this node that has not ended may need a mount.
     fn is_needed(&self, volume: ClusterVolumeId, record: &MountRecord) -> bool {
         let (assignments, statuses) =
-            (Arc::clone(&self.shared.assignments.borrow()), self.shared.statuses());
+            (Arc::clone(&self.channels.assignments.set.borrow()), self.channels.tasks.statuses());
         // The volumes of a task that is still stopping after it lost its assignment are unknown.
         let mut unfinished = statuses.iter().filter(|(_, it)| !it.state.is_terminal());
         unfinished.any(|(id, _)| assignments.task(*id).is_none())
@@ -304,7 +304,7 @@ impl CsiPlugins {
             let Some(record) = self.record(volume) else { return Ok(()) };
             // A task checks the report after its assignment has arrived. So it is either seen here, or finds no mount.
             let mut is_needed = false;
-            self.shared.csi.send_if_modified(|report| {
+            self.channels.reports.csi.send_if_modified(|report| {
                 is_needed = self.is_needed(volume, &record);
                 !is_needed && report.mounted.remove(&volume).is_some()
             });

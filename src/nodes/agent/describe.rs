@@ -18,7 +18,7 @@ use swarm_env::Env;
 use swarm_runtime::{ENGINE_RULES_REMOVED, Runtime};
 use tokio::sync::watch;
 
-use super::shared_state::{CsiReport, NetworkStatus, SharedState, UnusableNetwork};
+use super::channels::{CsiReport, DescriptionInputs, NetworkStatus, UnusableNetwork};
 
 /// Interval at which the engine's description is refreshed, to find changes that cause no event (labels, plugins).
 const REFRESH_INTERVAL: Duration = Duration::from_secs(20);
@@ -31,14 +31,14 @@ const SHUTTING_DOWN: &str = "its host is shutting down";
 /// starting a process or two.
 pub(super) async fn run(
     env: Env,
-    shared: Arc<SharedState>,
+    channels: Arc<DescriptionInputs>,
     runtime: Arc<dyn Runtime>,
     data_path_addr: Option<IpAddr>,
     nat_addr: Option<IpAddr>,
 ) {
     let (described, descriptions) = watch::channel(None);
     let query_engine = async {
-        let mut connections = shared.engine.subscribe();
+        let mut connections = channels.tasks.engine.subscribe();
         let mut known = machine(&env);
         loop {
             let pause;
@@ -52,7 +52,7 @@ pub(super) async fn run(
     tokio::select! {
         biased;
         () = query_engine => {}
-        () = publish_changes(&shared, descriptions) => {}
+        () = publish_changes(&channels, descriptions) => {}
     }
 }
 
@@ -69,25 +69,29 @@ async fn describe_engine(runtime: &dyn Runtime, known: Description) -> (Descript
 }
 
 /// Publishes the engine's description together with what the agent knows, whenever either changes.
-async fn publish_changes(shared: &SharedState, mut engine: watch::Receiver<Option<Description>>) {
+async fn publish_changes(
+    channels: &DescriptionInputs,
+    mut engine: watch::Receiver<Option<Description>>,
+) {
     drop(engine.wait_for(Option::is_some).await);
-    let mut networks = shared.networks.subscribe();
-    let (mut volumes, mut csi) = (shared.volumes.subscribe(), shared.csi.subscribe());
+    let mut networks = channels.network.status.subscribe();
+    let (mut volumes, mut csi) =
+        (channels.volumes.list.subscribe(), channels.reports.csi.subscribe());
     let (mut prefetches, mut local_addr) =
-        (shared.image_prefetches.subscribe(), shared.local_addr.subscribe());
+        (channels.reports.image_prefetches.subscribe(), channels.address.local.subscribe());
     let (mut node_problem, mut journal_error) =
-        (shared.node_problem.subscribe(), shared.journal_error.subscribe());
+        (channels.reports.node_problem.subscribe(), channels.tasks.journal_error.subscribe());
     let (mut images, mut connectivity) =
-        (shared.images.subscribe(), shared.connectivity.subscribe());
+        (channels.reports.images.subscribe(), channels.network.connectivity.subscribe());
     let (mut image_volumes, mut alarms) =
-        (shared.image_volumes.subscribe(), shared.alarms.subscribe());
-    let mut leases = shared.volume_leases.subscribe();
-    let mut shortage = shared.shortage.subscribe();
-    let mut volume_faults = shared.volume_faults.subscribe();
+        (channels.reports.image_volumes.subscribe(), channels.reports.alarms.subscribe());
+    let mut leases = channels.fencing.volume_leases.subscribe();
+    let mut shortage = channels.reports.shortage.subscribe();
+    let mut volume_faults = channels.fencing.volume_faults.subscribe();
     loop {
         let Some(description) = engine.borrow_and_update().clone() else { return };
         let network = networks.borrow_and_update().clone();
-        let (degraded_kind, degraded) = degradation(shared, &description, &network).unzip();
+        let (degraded_kind, degraded) = degradation(channels, &description, &network).unzip();
         let CsiReport { plugins, mounted } = csi.borrow_and_update().clone();
         let whole = Description {
             degraded: degraded.unwrap_or_default(),
@@ -109,7 +113,7 @@ async fn publish_changes(shared: &SharedState, mut engine: watch::Receiver<Optio
             connectivity: connectivity.borrow_and_update().clone(),
             ..with_volumes(&description, volumes.borrow_and_update().as_deref().cloned())
         };
-        publish(shared, whole);
+        publish(channels, whole);
         tokio::select! {
             biased;
             changed = engine.changed() => if changed.is_err() { return },
@@ -133,20 +137,20 @@ async fn publish_changes(shared: &SharedState, mut engine: watch::Receiver<Optio
 
 /// Returns the fault that the node reports. A shortage must not hide one that keeps all tasks from starting.
 fn degradation(
-    shared: &SharedState,
+    channels: &DescriptionInputs,
     engine: &Description,
     network: &NetworkStatus,
 ) -> Option<(DegradationKind, String)> {
     let text_if = |applies: bool, text: &str| if applies { text.to_owned() } else { String::new() };
-    let is_shutting_down = shared.volume_leases.borrow().is_host_shutting_down;
+    let is_shutting_down = channels.fencing.volume_leases.borrow().is_host_shutting_down;
     let faults = [
         (engine.degradation().unwrap_or(DegradationKind::Unusable), engine.degraded.clone()),
         (DegradationKind::ShuttingDown, text_if(is_shutting_down, SHUTTING_DOWN)),
-        (DegradationKind::Unusable, shared.journal_error.borrow().clone()),
-        (DegradationKind::Unusable, shared.node_problem.borrow().clone()),
+        (DegradationKind::Unusable, channels.tasks.journal_error.borrow().clone()),
+        (DegradationKind::Unusable, channels.reports.node_problem.borrow().clone()),
         (DegradationKind::Unusable, network.problem.clone()),
-        (DegradationKind::Shortage, broken_disk_text(&shared.volume_faults.borrow())),
-        (DegradationKind::Shortage, shared.shortage.borrow().clone()),
+        (DegradationKind::Shortage, broken_disk_text(&channels.fencing.volume_faults.borrow())),
+        (DegradationKind::Shortage, channels.reports.shortage.borrow().clone()),
         // The engine still starts containers in the networks that it has.
         (
             DegradationKind::Shortage,
@@ -167,8 +171,8 @@ fn broken_disk_text(faults: &VolumeFaultReport) -> String {
 }
 
 /// Publishes this node's description if it has changed.
-fn publish(shared: &SharedState, description: Description) {
-    shared.description.send_if_modified(|known| {
+fn publish(channels: &DescriptionInputs, description: Description) {
+    channels.reports.description.send_if_modified(|known| {
         let changed = known.as_ref() != Some(&description);
         if changed {
             if !description.degraded.is_empty() {

@@ -8,7 +8,7 @@ use swarm_domain::volume::fault::DiskFault;
 use swarm_runtime::DataDirectory;
 
 use super::AgentHandle;
-use super::shared_state::publish_if_changed;
+use super::channels::publish_if_changed;
 
 /// The size from which a log without rotation is reported.
 const LARGE_LOG_BYTES: u64 = 100 << 20;
@@ -21,25 +21,25 @@ impl AgentHandle {
 
     /// Sets the disk space of the node's data directories, which the agent reports with its current resource usage.
     pub fn set_directory_disk_space(&self, directories: Vec<DirectoryDiskSpace>) {
-        self.shared.directories.send_replace(directories);
+        self.channels.reports.directories.send_replace(directories);
     }
 
     /// Sets the message about the resource that this host is short of; empty if it lacks none.
     pub fn set_shortage(&self, reason: String) {
-        publish_if_changed(&self.shared.shortage, reason);
+        publish_if_changed(&self.channels.reports.shortage, reason);
     }
 
     /// Sets why this manager's Raft log takes no entries.
     pub fn set_raft_log_fault(&self, fault: Option<DiskFault>) {
-        let report = &self.shared.volume_faults;
+        let report = &self.channels.fencing.volume_faults;
         report.send_if_modified(|it| std::mem::replace(&mut it.raft_log, fault) != fault);
     }
 
     /// Returns the bytes in the large logs of running tasks that are not rotated, by the name of the service.
     pub async fn large_logs(&self, engine_root: &Path) -> BTreeMap<String, u64> {
-        let mut auxiliaries = self.shared.auxiliary_containers();
+        let mut auxiliaries = self.channels.tasks.auxiliary_containers();
         let mut files = Vec::new();
-        for (task, main) in self.shared.containers() {
+        for (task, main) in self.channels.tasks.containers() {
             for id in auxiliaries.remove(&task).into_iter().flatten().chain([main.id]) {
                 files.push((engine_root.join(format!("containers/{id}/{id}-json.log")), task, id));
             }
@@ -50,7 +50,7 @@ impl AgentHandle {
                 .filter_map(|(file, task, id)| Some((file.metadata().ok()?.len(), task, id)));
             sizes.filter(|(bytes, ..)| *bytes >= LARGE_LOG_BYTES).collect::<Vec<_>>()
         });
-        let (set, mut logs) = (self.shared.assignments.borrow().clone(), BTreeMap::new());
+        let (set, mut logs) = (self.channels.assignments.set.borrow().clone(), BTreeMap::new());
         for (bytes, task, id) in sizes.await.unwrap_or_default() {
             let version = set.task(task).and_then(|it| set.spec(it.service, it.spec));
             if let Some(version) = version

@@ -13,20 +13,20 @@ use swarm_domain::ServiceId;
 use swarm_domain::cluster::timing::Timing;
 use swarm_env::Env;
 
-use super::shared_state::SharedState;
+use super::channels::RunnerInputs;
 
 /// How long a task waits for in-flight requests from reverse proxies to finish.
 const PROXY_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until a task of `service`, whose shutdown was just assigned to this node, is drained.
-pub(super) async fn wait(shared: &SharedState, env: &Env, timing: &Timing, service: ServiceId) {
+pub(super) async fn wait(channels: &RunnerInputs, env: &Env, timing: &Timing, service: ServiceId) {
     let (withdrawn, is_proxied, timing) = {
-        let set = shared.assignments.borrow();
+        let set = channels.assignments.set.borrow();
         let is_proxied = set.reverse_proxy_backends().any(|it| it.service == service);
         (set.position.index, is_proxied, timing.for_nodes(set.peers().count()))
     };
-    let mut settled = shared.settled.subscribe();
-    shared.draining.send_modify(|count| *count += 1);
+    let mut settled = channels.session.settled.subscribe();
+    channels.tasks.draining.send_modify(|count| *count += 1);
     env.clock.sleep(timing.drain).await;
     let confirmed = settled.wait_for(|known| known.is_none_or(|index| index >= withdrawn));
     let longest = if is_proxied { PROXY_DRAIN_TIMEOUT } else { timing.drain_max };
@@ -37,5 +37,5 @@ pub(super) async fn wait(shared: &SharedState, env: &Env, timing: &Timing, servi
              balancing"
         );
     }
-    shared.draining.send_modify(|count| *count -= 1);
+    channels.tasks.draining.send_modify(|count| *count -= 1);
 }

@@ -28,13 +28,10 @@ mod suspension;
 pub mod watchdog;
 pub(crate) mod writer_stop;
 
-use std::sync::Arc;
-
 use self::leader_timeout::FencingMonitor;
 pub(crate) use self::leader_timeout::{has_at_most_once_task, millis};
-use self::status::VolumeLeases;
 use super::AgentHandle;
-use super::shared_state::SharedState;
+use super::channels::FencingInputs;
 
 impl AgentHandle {
     /// Publishes the leases that follow from the journal, and then keeps them up to date. No task runner may exist yet.
@@ -45,20 +42,11 @@ impl AgentHandle {
         self.scope.spawn("lease watchdog", supervisor.run());
         self.work.spawn("volume disk probes", disk_probe::run(self.clone()));
         self.work.spawn("lease source probes", lost_sources::run(self.clone(), lost));
-        let monitor =
-            FencingMonitor::new(self.deps.env.clone(), Arc::clone(&self.shared), &self.settings);
+        let monitor = FencingMonitor::new(
+            self.deps.env.clone(),
+            FencingInputs::of(&self.channels),
+            &self.settings,
+        );
         self.work.spawn("fencing", monitor.run());
     }
-
-    fn edit_volume_leases(&self, edit: impl FnOnce(&mut VolumeLeases)) {
-        edit_volume_leases(&self.shared, edit);
-    }
-}
-
-fn edit_volume_leases(shared: &SharedState, edit: impl FnOnce(&mut VolumeLeases)) {
-    shared.volume_leases.send_if_modified(|known| {
-        let before = Arc::clone(known);
-        edit(Arc::make_mut(known));
-        before != *known
-    });
 }

@@ -18,7 +18,7 @@ use swarm_runtime::{EngineImageIds, Error, Runtime};
 use swarm_transport::{Tunnel, TunnelError};
 use tokio::sync::watch;
 
-use super::shared_state::SharedState;
+use super::channels::ImageInputs;
 
 /// An image pull that makes no progress for this long counts as failed; the manager then tries again, perhaps on another
 /// node. The timeout is long because the engine reports no progress for layers that are queued behind the layers of other
@@ -31,9 +31,10 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Keeps the agent's record of its tasks' images (image IDs and `VOLUME` paths) up to date. The engine is queried only if
 /// a task needs that information.
-pub(super) async fn run(env: Env, shared: Arc<SharedState>, runtime: Arc<dyn Runtime>) {
+pub(super) async fn run(env: Env, channels: Arc<ImageInputs>, runtime: Arc<dyn Runtime>) {
     let mut events = Arc::clone(&runtime).watch_objects(swarm_runtime::EngineObjectKind::Image);
-    let (mut sets, mut started) = (shared.assignments.subscribe(), shared.started.subscribe());
+    let (mut sets, mut started) =
+        (channels.assignments.set.subscribe(), channels.tasks.started.subscribe());
     loop {
         let set = Arc::clone(&sets.borrow_and_update());
         started.borrow_and_update();
@@ -43,11 +44,11 @@ pub(super) async fn run(env: Env, shared: Arc<SharedState>, runtime: Arc<dyn Run
             false => runtime.images(&names).await,
         };
         match found {
-            Ok(found) => publish(&shared.images, compare(&set, &found)),
+            Ok(found) => publish(&channels.reports.images, compare(&set, &found)),
             Err(error) => tracing::debug!(%error, "cannot inspect the images of tasks"),
         }
         match volumes_of_images(&set, &*runtime).await {
-            Ok(found) => publish(&shared.image_volumes, found),
+            Ok(found) => publish(&channels.reports.image_volumes, found),
             Err(error) => tracing::debug!(%error, "cannot inspect the volumes of images"),
         }
         env.clock.sleep(MIN_POLL_INTERVAL).await;

@@ -14,11 +14,11 @@ use swarm_env::Env;
 use swarm_runtime::{Container, ContainerPhase, Runtime};
 use tokio::sync::watch;
 
+use super::channels::ClusterLeaveProgress;
 use super::fencing::watchdog::WatchdogProcess;
 use super::files::TaskFiles;
 use super::hooks::{self, LifecycleHookContainer};
 use super::image_mounts::ImageMountStore;
-use super::shared_state::ClusterLeaveProgress;
 use super::stop_order::TaskStopOrdering;
 use super::{AgentHandle, JOURNAL_FILE, JOURNAL_KEY_FILE, MAX_CONCURRENT_OPERATIONS, network};
 
@@ -53,7 +53,7 @@ impl AgentHandle {
     /// they replace the tasks. Returns why containers remain, if any do.
     pub async fn leave(self, kind: ClusterLeaveMode) -> Vec<String> {
         self.work.shutdown(LEAVE_GRACE_PERIOD).await;
-        self.shared.leaving.send_replace(ClusterLeaveProgress::StoppingTasks);
+        self.channels.session.leaving.send_replace(ClusterLeaveProgress::StoppingTasks);
         let order = match kind {
             ClusterLeaveMode::Graceful => Some(self.stop_order()),
             ClusterLeaveMode::Forced => None,
@@ -93,7 +93,7 @@ impl AgentHandle {
 
     /// The order in which all tasks of this node stop.
     fn stop_order(&self) -> TaskStopOrdering {
-        TaskStopOrdering::of(&self.shared.assignments.borrow(), |_| true)
+        TaskStopOrdering::of(&self.channels.assignments.set.borrow(), |_| true)
     }
 
     /// Removes the cluster's containers and networks from this node. If some containers could not be removed, returns the
@@ -102,13 +102,13 @@ impl AgentHandle {
         &self,
         order: Option<&TaskStopOrdering>,
     ) -> Vec<String> {
-        let Self { deps, shared, settings, .. } = self;
+        let Self { deps, channels, settings, .. } = self;
         if let Some(order) = order {
             stop_in_order(&deps.env, &*deps.runtime, order).await;
         }
         let left = remove_containers(&deps.env, &*deps.runtime, order).await;
-        let set = Arc::clone(&shared.assignments.borrow());
-        let addr = *shared.addr.borrow();
+        let set = Arc::clone(&channels.assignments.set.borrow());
+        let addr = *channels.address.advertised.borrow();
         for (_, plan) in network::desired_networks(&set, settings.node, addr, 0).into_values() {
             // A standalone container would keep the network, and with it the node from using it after its next join.
             let disconnected = deps.runtime.disconnect_containers(&plan.name).await;
@@ -141,8 +141,8 @@ impl AgentHandle {
     async fn notify_remote_manager(&self) {
         // The node's own manager has ended by now, and so does a session with it; wait for a
         // session with another manager.
-        let mut connected = self.shared.connected.subscribe();
-        let own = *self.shared.addr.borrow();
+        let mut connected = self.channels.session.connected.subscribe();
+        let own = *self.channels.address.advertised.borrow();
         let is_own = |addr: SocketAddr| addr.ip() == own;
         let left = connected.wait_for(|manager| !manager.is_some_and(is_own));
         drop(self.deps.env.clock.timeout(NOTIFY_TIMEOUT, left).await);
@@ -150,19 +150,19 @@ impl AgentHandle {
     }
 
     fn has_remote_managers(&self) -> bool {
-        let own = *self.shared.addr.borrow();
+        let own = *self.channels.address.advertised.borrow();
         let is_other = |(_, addr): &(_, SocketAddr)| addr.ip() != own;
-        self.shared.managers.borrow().iter().any(is_other)
+        self.channels.session.managers.borrow().iter().any(is_other)
     }
 
     /// Notifies a manager that all tasks have ended. If no manager gets the message, the managers notice the missing
     /// heartbeats.
     async fn notify_tasks_stopped(&self) {
-        let mut connected = self.shared.connected.subscribe();
+        let mut connected = self.channels.session.connected.subscribe();
         if connected.borrow().is_none() && !self.has_remote_managers() {
             return;
         }
-        self.shared.leaving.send_replace(ClusterLeaveProgress::TasksStopped);
+        self.channels.session.leaving.send_replace(ClusterLeaveProgress::TasksStopped);
         let told = async {
             let begun = connected.wait_for(Option::is_some).await.is_ok();
             begun && connected.wait_for(Option::is_none).await.is_ok()

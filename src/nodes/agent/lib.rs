@@ -9,13 +9,14 @@
 //! ```
 //!
 //! The node works from its assignment journal, so tasks keep running while no manager is reachable or the agent restarts.
-//! `step` decides, `runner` acts, `session` communicates; these modules share data only through `shared_state`. The agent
+//! `step` decides, `runner` acts, `session` communicates; these modules share data only through `channels`. The agent
 //! does not schedule tasks, does not restart them (a manager replaces a dead task), and does not serve DNS queries.
 
 mod accessors;
 mod attachment;
 mod auxiliary;
 mod blobs;
+mod channels;
 mod codec;
 mod connectivity;
 mod connector;
@@ -45,15 +46,13 @@ mod routing;
 mod runner;
 mod session;
 mod session_migration;
-mod shared_state;
 mod step;
 mod stop_order;
 mod subpaths;
 mod task_assignment;
 mod tunnels;
 mod usage;
-mod volume;
-mod volumes;
+mod volume_host;
 mod worker;
 
 #[cfg(test)]
@@ -81,10 +80,13 @@ use swarm_env::{AsyncTaskScope, Env};
 use swarm_runtime::Runtime;
 use swarm_transport::ManagerLink;
 
+use channels::{
+    AgentChannels, BlobInputs, CsiInputs, DescriptionInputs, ImageInputs, LogInputs, NetworkInputs,
+    RunnerInputs, SessionInputs, TunnelInputs, UsageInputs,
+};
 use files::TaskFiles;
 use journal::AssignmentJournal;
 use runner::TaskRunnerContext;
-use shared_state::SharedState;
 
 /// Number of containers per CPU core that are created or started concurrently. The engine spends about as long waiting
 /// for disks and namespaces as it spends computing (measured with `scripts/bench.sh`), so a higher number only slows each
@@ -163,7 +165,7 @@ pub enum Error {
 /// Handle of a running agent. Cloning is cheap; the agent ends with the scope in which it was started.
 #[derive(Clone, Debug)]
 pub struct AgentHandle {
-    shared: Arc<SharedState>,
+    channels: Arc<AgentChannels>,
     settings: Arc<AgentSettings>,
     deps: AgentDependencies,
     images: blobs::ClusterImageFetcher,
@@ -194,13 +196,13 @@ pub async fn start(
     let key = settings.run_dir.join(JOURNAL_KEY_FILE);
     let journal = AssignmentJournal::open(settings.node, &path, &key, &deps.env)?;
     warn_unless_in_memory(&settings);
-    let shared = SharedState::new(journal, settings.addr, &settings.managers, &scope);
-    shared.local_addr.send_replace(settings.local_addr);
-    let blobs = blobs::BlobService::start(&deps, &shared, &settings.data_dir, &scope);
+    let channels = Arc::new(AgentChannels::new(journal, &settings, &scope));
+    let blobs =
+        blobs::BlobService::start(&deps, &BlobInputs::of(&channels), &settings.data_dir, &scope);
     let handle = AgentHandle {
         images: blobs::ClusterImageFetcher::start(blobs),
-        csi: csi::CsiPlugins::start(&deps, &shared, &settings, &scope),
-        shared: Arc::clone(&shared),
+        csi: csi::CsiPlugins::start(&deps, &CsiInputs::of(&channels), &settings, &scope),
+        channels,
         settings: Arc::new(settings),
         deps,
         work: scope.child("work"),
@@ -228,43 +230,40 @@ fn warn_unless_in_memory(settings: &AgentSettings) {
 impl AgentHandle {
     fn spawn_background_tasks(&self) {
         let AgentDependencies { env, runtime, link, overlay, .. } = self.deps.clone();
-        let (work, shared) = (&self.work, &self.shared);
+        let (work, channels) = (&self.work, &self.channels);
         let settings = &self.settings;
         let context = self.runner_context();
         // The other nodes already have the tunnel key, and keep using it. The addresses show whether the node is behind
         // NAT.
-        shared.networks.send_modify(|networks| {
+        channels.network.status.send_modify(|networks| {
             networks.tunnel = overlay.tunnel();
             networks.addresses = overlay.addresses();
         });
         let reconciler = network::NetworkReconciler {
             env: env.clone(),
-            shared: Arc::clone(shared),
+            channels: NetworkInputs::of(channels),
             runtime: Arc::clone(&runtime),
             overlay_driver: Arc::clone(&overlay),
             node: settings.node,
             data_path: settings.data_path,
         };
-        let volumes = volumes::VolumeMonitor {
-            env: env.clone(),
-            shared: Arc::clone(shared),
-            runtime: Arc::clone(&runtime),
-            data_dir: settings.data_dir.clone(),
-            scope: work.clone(),
-        };
         let (usage, queries) = mpsc::channel(usage::QUEUE_CAPACITY);
         let connector = connector::ManagerConnector {
             env: env.clone(),
-            shared: Arc::clone(shared),
+            channels: SessionInputs::of(channels),
             runtime: Arc::clone(&runtime),
             tunnels: tunnels::TunnelServer {
                 node: settings.node,
+                channels: TunnelInputs::of(channels),
+                node_policy: settings.node_policy.clone(),
+                blobs: self.images.blobs.clone(),
                 volumes: self.volume_manager(),
                 link: Arc::clone(&link),
                 scope: self.scope.child("tunnels"),
                 permits: tunnels::permits(),
                 csi: Arc::clone(&self.csi),
             },
+            log_inputs: LogInputs::of(channels),
             link,
             node: settings.node,
             timing: settings.timing,
@@ -277,12 +276,12 @@ impl AgentHandle {
         };
         let meter = usage::UsageCollector::new(
             env.clone(),
-            Arc::clone(shared),
+            UsageInputs::of(channels),
             settings.node,
             settings.data_dir.clone(),
             overlay,
         );
-        let images = images::run(env.clone(), Arc::clone(shared), Arc::clone(&runtime));
+        let images = images::run(env.clone(), ImageInputs::of(channels), Arc::clone(&runtime));
         work.spawn("images", images);
         let unpause = self.container_pauser().unpause_leftovers_with_retries(UNPAUSE_TIMEOUT);
         work.spawn("unpause", unpause);
@@ -290,10 +289,16 @@ impl AgentHandle {
         let nat_addr = settings.is_behind_nat.then_some(settings.addr);
         work.spawn(
             "describe",
-            describe::run(env, Arc::clone(shared), runtime, settings.data_path, nat_addr),
+            describe::run(
+                env,
+                DescriptionInputs::of(channels),
+                runtime,
+                settings.data_path,
+                nat_addr,
+            ),
         );
         work.spawn("network", reconciler.run());
-        work.spawn("volumes", volumes.run());
+        work.spawn("volumes", self.volume_monitor().run());
         work.spawn("usage", meter.run(queries, work.clone()));
         work.spawn("worker", worker::run(Arc::new(context)));
         self.scope.spawn("session", connector.run());
@@ -301,10 +306,10 @@ impl AgentHandle {
 
     fn runner_context(&self) -> TaskRunnerContext {
         let AgentDependencies { env, runtime, .. } = &self.deps;
-        let (work, shared, settings) = (&self.work, &self.shared, &self.settings);
+        let (work, channels, settings) = (&self.work, &self.channels, &self.settings);
         TaskRunnerContext {
             env: env.clone(),
-            shared: Arc::clone(shared),
+            channels: RunnerInputs::of(channels),
             runtime: Arc::clone(runtime),
             images: self.images.clone(),
             files: TaskFiles::new(&settings.run_dir),
@@ -316,20 +321,6 @@ impl AgentHandle {
             start_permits: Semaphore::new(env.machine.cores() * STARTS_PER_CORE),
             operation_permits: Semaphore::new(MAX_CONCURRENT_OPERATIONS),
             scope: work.clone(),
-        }
-    }
-
-    fn volume_manager(&self) -> volume::VolumeManager {
-        volume::VolumeManager {
-            env: self.deps.env.clone(),
-            runtime: Arc::clone(&self.deps.runtime),
-            images: self.images.clone(),
-            link: Arc::clone(&self.deps.link),
-            shared: Arc::clone(&self.shared),
-            node_policy: self.settings.node_policy.clone(),
-            scope: self.scope.child("volumes"),
-            pauser: self.container_pauser(),
-            state_dir: self.settings.data_dir.clone(),
         }
     }
 

@@ -25,7 +25,7 @@ use swarm_wire::node::{LogMessage, LogRequest};
 use tokio::sync::mpsc;
 
 use self::filtered::FilteredContainerLog;
-use super::shared_state::SharedState;
+use super::channels::LogInputs;
 
 /// Maximum number of concurrent log subscriptions in the agent's session with a manager; further ones are refused.
 pub(super) const MAX_SUBSCRIPTIONS: usize = 256;
@@ -44,7 +44,7 @@ const BACK_OFF: ExponentialBackoff =
 pub(super) struct LogSubscriptions {
     pub(super) env: Env,
     pub(super) node: NodeId,
-    pub(super) shared: Arc<SharedState>,
+    pub(super) channels: Arc<LogInputs>,
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) link: Arc<dyn ManagerLink>,
     pub(super) addr: SocketAddr,
@@ -101,7 +101,7 @@ impl LogSubscriptions {
             filter,
             id: request.subscription.clone(),
             node: self.node,
-            shared: Arc::clone(&self.shared),
+            channels: Arc::clone(&self.channels),
             runtime: Arc::clone(&self.runtime),
         });
         // A refused subscription is kept too: it may be cancelled before the refusal reaches the manager.
@@ -164,7 +164,7 @@ struct LogSubscriptionContext {
     id: Bytes,
     filter: LogFilter,
     node: NodeId,
-    shared: Arc<SharedState>,
+    channels: Arc<LogInputs>,
     runtime: Arc<dyn Runtime>,
 }
 
@@ -196,7 +196,7 @@ impl TaskLogPublisher {
 
     async fn publish(&self, options: ContainerLogOptions) -> Result<(), String> {
         if options.follow {
-            let mut assignments = self.subscription.shared.assignments.subscribe();
+            let mut assignments = self.subscription.channels.assignments.set.subscribe();
             let assigned =
                 async { assignments.wait_for(|set| set.task(self.task).is_some()).await.is_ok() };
             // A task that was deleted has no logs, which the engine confirms.
@@ -212,7 +212,7 @@ impl TaskLogPublisher {
 
     /// The names of the task's containers that the log request's filter selects; the main container has the empty name.
     fn container_names(&self) -> Vec<String> {
-        let set = Arc::clone(&self.subscription.shared.assignments.borrow());
+        let set = Arc::clone(&self.subscription.channels.assignments.set.borrow());
         let version = set.task(self.task).and_then(|task| set.spec(task.service, task.spec));
         let auxiliaries = version.iter().flat_map(|it| &it.spec.task_template.companions);
         let names = auxiliaries.map(|it| it.name.clone()).chain([String::new()]);
@@ -261,8 +261,9 @@ impl TaskLogPublisher {
         name: &str,
         mut options: ContainerLogOptions,
     ) -> Result<(), String> {
-        let shared = &self.subscription.shared;
-        let (mut moves, mut engine) = (shared.task_changes.subscribe(), shared.engine.subscribe());
+        let channels = &self.subscription.channels;
+        let (mut moves, mut engine) =
+            (channels.tasks.changes.subscribe(), channels.tasks.engine.subscribe());
         loop {
             moves.borrow_and_update();
             engine.borrow_and_update();
@@ -310,9 +311,10 @@ impl TaskLogPublisher {
     }
 
     fn may_produce_logs(&self) -> bool {
-        let shared = &self.subscription.shared;
-        let assigned = shared.assignments.borrow().task(self.task).is_some();
-        let ended = shared.status(self.task).is_some_and(|status| status.state.is_terminal());
+        let channels = &self.subscription.channels;
+        let assigned = channels.assignments.set.borrow().task(self.task).is_some();
+        let ended =
+            channels.tasks.status(self.task).is_some_and(|status| status.state.is_terminal());
         assigned && !ended
     }
 

@@ -18,10 +18,10 @@ use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope};
 use swarm_runtime::{DesiredBridgeNetwork, Error, Runtime};
 use tokio::sync::watch;
 
-use super::overlay_driver::OverlayDriver;
-use super::shared_state::{
-    MtuLimits, NetworkStatus, SharedState, UnusableNetwork, publish_if_changed,
+use super::channels::{
+    MtuLimits, NetworkInputs, NetworkStatus, UnusableNetwork, publish_if_changed,
 };
+use super::overlay_driver::OverlayDriver;
 
 /// Interval of full resyncs, which find the changes that the kernel does not announce: those of most sysctls, and of the legacy
 /// variant of iptables.
@@ -43,7 +43,7 @@ const ENGINE_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug)]
 pub(super) struct NetworkReconciler {
     pub(super) env: Env,
-    pub(super) shared: Arc<SharedState>,
+    pub(super) channels: Arc<NetworkInputs>,
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) overlay_driver: Arc<dyn OverlayDriver>,
     pub(super) node: NodeId,
@@ -110,11 +110,13 @@ pub(super) fn desired_networks(
 impl NetworkReconciler {
     /// Reconciles the network with the assignments and the health of this node's tasks, for as long as the agent runs.
     pub(super) async fn run(self) {
-        let mut sets = self.shared.routes.subscribe();
-        let (mut engine, mut lost) =
-            (self.shared.engine.subscribe(), self.shared.lost_networks.subscribe());
+        let mut sets = self.channels.assignments.routes.subscribe();
+        let (mut engine, mut lost) = (
+            self.channels.tasks.engine.subscribe(),
+            self.channels.network.lost_networks.subscribe(),
+        );
         let (mut local, mut started) =
-            (self.shared.local.subscribe(), self.shared.started.subscribe());
+            (self.channels.tasks.local.subscribe(), self.channels.tasks.started.subscribe());
         let clock = &self.env.clock;
         let (mut back_off, mut view) = (BACK_OFF, NetworkReconcileScope::Kernel);
         let (mut resynced, mut due) = (clock.instant(), clock.instant());
@@ -186,17 +188,17 @@ impl NetworkReconciler {
 
     /// Whether a network or the tunnel is missing, so that another attempt is due soon.
     fn is_incomplete(&self) -> bool {
-        !self.shared.networks.borrow().unusable.is_empty()
+        !self.channels.network.status.borrow().unusable.is_empty()
             || self.overlay_driver.tunnel().is_some_and(|it| !it.problem.is_empty())
     }
 
     /// Waits until the agent knows which tasks are assigned to this node. If the assignment journal was lost, existing
     /// networks are kept until a manager has sent the assignments.
     async fn wait_for_assignments(&self) -> bool {
-        if self.shared.assignments.borrow().position != Position::default() {
+        if self.channels.assignments.set.borrow().position != Position::default() {
             return true;
         }
-        self.shared.confirmed.subscribe().wait_for(|known| *known).await.is_ok()
+        self.channels.assignments.confirmed.subscribe().wait_for(|known| *known).await.is_ok()
     }
 
     /// Completes when it is time to repair what another program has changed, and returns the scope that this needs.
@@ -218,8 +220,8 @@ impl NetworkReconciler {
         ensured: &mut ExistingEngineNetworks,
         view: NetworkReconcileScope,
     ) -> Result<(), String> {
-        let local = self.data_path.or_else(|| *self.shared.local_addr.borrow());
-        let local = local.unwrap_or_else(|| *self.shared.addr.borrow());
+        let local = self.data_path.or_else(|| *self.channels.address.local.borrow());
+        let local = local.unwrap_or_else(|| *self.channels.address.advertised.borrow());
         let wanted = desired_networks(set, self.node, local, self.overlay_driver.mtu(local));
         let withdrawn = self.withdraw_unwanted(&wanted);
         let mut newest = Arc::clone(set);
@@ -258,7 +260,7 @@ impl NetworkReconciler {
     /// Makes new tasks wait for the networks that this node has left, before they are removed. Returns their number.
     fn withdraw_unwanted(&self, wanted: &NetworkPlans) -> usize {
         let mut withdrawn = 0;
-        self.shared.networks.send_if_modified(|networks| {
+        self.channels.network.status.send_if_modified(|networks| {
             let before = networks.ready.len();
             networks.ready.retain(|id, _| wanted.contains_key(id));
             withdrawn = before - networks.ready.len();
@@ -282,7 +284,7 @@ impl NetworkReconciler {
             disconnected_tasks,
             ..
         } = report;
-        publish_if_changed(&self.shared.disconnected_tasks, disconnected_tasks);
+        publish_if_changed(&self.channels.network.disconnected_tasks, disconnected_tasks);
         let addresses = self.overlay_driver.addresses();
         let tunnel = self.overlay_driver.tunnel();
         let is_closed = tunnel.as_ref().is_none_or(|tunnel| !tunnel.problem.is_empty());
@@ -291,7 +293,7 @@ impl NetworkReconciler {
         };
         let ready = wanted.into_iter().filter(|(_, (network, _))| is_ready(network));
         let ready = ready.map(|(id, (_, plan))| (id, plan)).collect_map();
-        self.shared.networks.send_if_modified(|networks| {
+        self.channels.network.status.send_if_modified(|networks| {
             if networks.taken != taken && !taken.is_empty() {
                 tracing::warn!(
                     ?taken,
@@ -330,7 +332,7 @@ impl NetworkReconciler {
         set: &AssignmentSet,
         view: NetworkReconcileScope,
     ) -> Result<NetworkApplyReport, swarm_overlay::Error> {
-        let local = Arc::clone(&self.shared.local.borrow());
+        let local = Arc::clone(&self.channels.tasks.local.borrow());
         self.overlay_driver.apply(set, &local, view).await
     }
 
@@ -409,7 +411,7 @@ impl NetworkReconciler {
     }
 
     fn publish_problem(&self, problem: &str) {
-        self.shared.networks.send_if_modified(|networks| {
+        self.channels.network.status.send_if_modified(|networks| {
             if networks.problem == problem {
                 return false;
             }

@@ -14,7 +14,7 @@ use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::TaskPort;
 use tokio::net::TcpStream;
 
-use super::shared_state::SharedState;
+use super::channels::TunnelInputs;
 
 /// How long a task may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,7 +22,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Connects to a port of a task: at the task's address in its first network, or else, if the manager permits it, on the
 /// container's loopback interface.
 pub(super) async fn open(
-    shared: &SharedState,
+    channels: &TunnelInputs,
     env: &Env,
     scope: &AsyncTaskScope,
     runtime: &dyn Runtime,
@@ -30,7 +30,7 @@ pub(super) async fn open(
 ) -> Result<TcpStream, String> {
     let port = u16::try_from(wanted.port).unwrap_or_default();
     let task = TaskId::from_slice(&wanted.task).ok_or("the manager has sent an invalid task ID")?;
-    let host = address(shared, task);
+    let host = address(channels, task);
     let failure = match host {
         Some(host) => match connect(env, SocketAddr::new(host, port)).await {
             Ok(stream) => return Ok(stream),
@@ -77,8 +77,8 @@ pub(super) async fn relay(tunnel: Tunnel, mut port: TcpStream) -> Result<(), Tun
     setsockopt(&port, sockopt::Linger, &in_order).map_err(|errno| broken(errno.into()))
 }
 
-fn address(shared: &SharedState, task: TaskId) -> Option<IpAddr> {
-    let set = shared.assignments.borrow();
+fn address(channels: &TunnelInputs, task: TaskId) -> Option<IpAddr> {
+    let set = channels.assignments.set.borrow();
     let task = set.task(task)?;
     spec::address(task, &set.spec(task.service, task.spec)?.spec)
 }

@@ -38,12 +38,12 @@ use swarm_env::{AsyncTaskScope, Env, ExponentialBackoff, InjectedBug, Instant};
 use swarm_runtime::{Container, DesiredBridgeNetwork, Error, Runtime};
 use tokio::sync::{Notify, Semaphore, watch};
 
+use super::channels::RunnerInputs;
 use super::drain;
 use super::files::TaskFiles;
 use super::image_mounts::ImageMountStore;
 use super::node_policy::NodeAdmissionPolicyEnforcer;
 use super::probe::StartupAndLivenessState;
-use super::shared_state::SharedState;
 use super::step::{
     DesiredTaskState, MissingContainerPrerequisite, ObservedContainer, TaskReconcileInput,
     TaskRunnerOperation, TaskTrafficState, step,
@@ -69,7 +69,7 @@ const DESTROYED: &str = "dockerexec: container destroyed";
 #[derive(Debug)]
 pub(super) struct TaskRunnerContext {
     pub(super) env: Env,
-    pub(super) shared: Arc<SharedState>,
+    pub(super) channels: Arc<RunnerInputs>,
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) images: super::blobs::ClusterImageFetcher,
     pub(super) files: TaskFiles,
@@ -198,7 +198,7 @@ impl TaskRunner {
                 error = exit => self.report_vanished(error).await,
             }
         }
-        self.context.shared.forget(self.task);
+        self.context.channels.tasks.forget(self.task);
         tracing::debug!(task.id = %self.task, "task runner finished");
     }
 
@@ -243,8 +243,8 @@ impl TaskRunner {
         &self,
         inputs: &TaskRunnerInputs,
     ) -> Result<Vec<DesiredBridgeNetwork>, NetworkNotReady> {
-        let set = Arc::clone(&self.context.shared.assignments.borrow());
-        let networks = self.context.shared.networks.borrow();
+        let set = Arc::clone(&self.context.channels.assignments.set.borrow());
+        let networks = self.context.channels.network.status.borrow();
         let ready =
             |id| networks.joinable(id, &set, self.context.node).cloned().ok_or(NetworkNotReady);
         inputs.networks().map(ready).collect()
@@ -298,11 +298,11 @@ impl TaskRunner {
             TaskRunnerOperation::RunHooks => self.run_post_start_hooks(wanted).await,
             TaskRunnerOperation::StopUnhealthy => self.stop_unhealthy(wanted).await,
             TaskRunnerOperation::Drain => {
-                let TaskRunnerContext { shared, env, timing, .. } = &*self.context;
+                let TaskRunnerContext { channels, env, timing, .. } = &*self.context;
                 // A task that runs at most once does not wait for the end of long requests.
                 let inputs = wanted.inputs.as_ref().filter(|_| !wanted.is_once());
                 let service = inputs.map(|it| it.task.service).unwrap_or_default();
-                drain::wait(shared, env, timing, service).await;
+                drain::wait(channels, env, timing, service).await;
                 self.drained = true;
             }
             TaskRunnerOperation::Stop
@@ -347,7 +347,7 @@ impl TaskRunner {
             self.wanted.borrow().goal <= DesiredTaskState::Run && !self.fencing.is_fenced;
         let (running, text) = (is_wanted && !self.status.state.is_terminal(), error.to_string());
         if error.is_lost_network() {
-            self.context.shared.lost_networks.send_modify(|count| *count += 1);
+            self.context.channels.network.lost_networks.send_modify(|count| *count += 1);
         }
         match error {
             Error::Missing => self.seen = ObservedContainer::Unknown,

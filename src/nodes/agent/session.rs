@@ -24,6 +24,7 @@ use swarm_wire::node::agent_message::Kind as ToManager;
 use swarm_wire::node::manager_message::Kind as FromManager;
 use swarm_wire::node::{AgentMessage, Heartbeat, Hello, Leaving, ManagerMessage, Report, Welcome};
 
+use super::channels::{ClusterLeaveProgress, SessionInputs, publish_if_changed};
 use super::codec;
 use super::connector::ManagerConnector;
 use super::fencing;
@@ -31,7 +32,6 @@ use super::journal::JournalEntry;
 use super::logs::LogSubscriptions;
 use super::reconnect::WELCOME_TIMEOUT;
 use super::session_migration::SessionMigrationBackoff;
-use super::shared_state::{ClusterLeaveProgress, SharedState, publish_if_changed};
 use super::usage::PendingUsageQuery;
 
 /// Maximum number of statuses in one report, which keeps the report well below the message size limit.
@@ -112,7 +112,7 @@ impl<'a> ManagerSession<'a> {
         let logs = LogSubscriptions {
             env: connector.env.clone(),
             node: connector.node,
-            shared: Arc::clone(&connector.shared),
+            channels: Arc::clone(&connector.log_inputs),
             runtime: Arc::clone(&connector.runtime),
             link: Arc::clone(&connector.link),
             addr,
@@ -124,7 +124,7 @@ impl<'a> ManagerSession<'a> {
             addr,
             link,
             logs,
-            own: *connector.shared.addr.borrow(),
+            own: *connector.channels.address.advertised.borrow(),
             described: None,
             trusted: None,
             hello_statuses: BTreeMap::new(),
@@ -155,20 +155,20 @@ impl<'a> ManagerSession<'a> {
         mut self,
         migration: &mut SessionMigrationBackoff,
     ) -> Result<Self, SessionEndReason> {
-        let shared = Arc::clone(&self.connector.shared);
+        let channels = Arc::clone(&self.connector.channels);
         let env = self.connector.env.clone();
         tracing::info!(manager = %self.addr, "session established");
-        shared.connected.send_replace(Some(self.addr));
-        shared.settled.send_replace(None);
-        shared.requeue_changed_since_hello(&std::mem::take(&mut self.hello_statuses));
-        let mut descriptions = shared.description.subscribe();
-        let mut trusted = shared.trusted.subscribe();
-        let mut leaving = shared.leaving.subscribe();
-        let (mut own, hello_addr) = (shared.addr.subscribe(), self.own);
-        let mut draining = shared.draining.subscribe();
-        let mut journal_error = shared.journal_error.subscribe();
+        channels.session.connected.send_replace(Some(self.addr));
+        channels.session.settled.send_replace(None);
+        channels.tasks.requeue_changed_since_hello(&std::mem::take(&mut self.hello_statuses));
+        let mut descriptions = channels.reports.description.subscribe();
+        let mut trusted = channels.session.trusted.subscribe();
+        let mut leaving = channels.session.leaving.subscribe();
+        let (mut own, hello_addr) = (channels.address.advertised.subscribe(), self.own);
+        let mut draining = channels.tasks.draining.subscribe();
+        let mut journal_error = channels.tasks.journal_error.subscribe();
         let mut told = ClusterLeaveProgress::NotLeaving;
-        self.report(&shared, &mut descriptions).await?;
+        self.report(&channels, &mut descriptions).await?;
         let elsewhere = migration.connect_to_remote_manager(self.connector, self.addr);
         tokio::pin!(elsewhere);
         loop {
@@ -188,22 +188,22 @@ impl<'a> ManagerSession<'a> {
                 () = env.clock.sleep(echo_due.unwrap_or(now).since(now)), if echo_due.is_some() => {
                     return Err(SessionEndReason::EchoTimeout);
                 }
-                () = shared.to_send.notified() => {
-                    let due = if shared.has_urgent() { now } else { now.after(STATUS_BATCH_DELAY) };
+                () = channels.tasks.to_send.notified() => {
+                    let due = if channels.tasks.has_urgent() { now } else { now.after(STATUS_BATCH_DELAY) };
                     self.report_at = Some(self.report_at.map_or(due, |at| at.min(due)));
                 }
                 // Only one report is in flight at a time; statuses that queue meanwhile go into the
                 // next one.
                 () = env.clock.sleep(report_in), if self.report_at.is_some() && self.sent == self.committed => {
-                    self.report(&shared, &mut descriptions).await?;
+                    self.report(&channels, &mut descriptions).await?;
                 }
                 changed = descriptions.changed(), if self.sent == self.committed => {
                     changed.map_err(|_| SessionEndReason::Closed)?;
-                    self.report(&shared, &mut descriptions).await?;
+                    self.report(&channels, &mut descriptions).await?;
                 }
                 changed = trusted.changed(), if self.sent == self.committed => {
                     changed.map_err(|_| SessionEndReason::Closed)?;
-                    self.report(&shared, &mut descriptions).await?;
+                    self.report(&channels, &mut descriptions).await?;
                 }
                 Ok(leave) = async { leaving.wait_for(|it| *it > told).await.map(|it| *it) } => {
                     told = leave;
@@ -250,17 +250,17 @@ impl<'a> ManagerSession<'a> {
     /// Sends the Hello message with the node's description, the Raft log position of its assignments, and its task
     /// statuses.
     async fn send_hello(&mut self) -> Result<(), SessionEndReason> {
-        let shared = &self.connector.shared;
-        let known = shared.description.borrow().clone();
+        let channels = &self.connector.channels;
+        let known = channels.reports.description.borrow().clone();
         let description = known.unwrap_or_else(|| Description {
             degraded: "the container engine has not responded yet".to_owned(),
             are_volumes_pending: true,
-            volume_leases: shared.volume_leases.borrow().report(),
+            volume_leases: channels.fencing.volume_leases.borrow().report(),
             ..super::describe::machine(&self.connector.env)
         });
-        self.trusted = *shared.trusted.borrow();
-        self.hello_statuses = shared.statuses();
-        let assignments = Arc::clone(&shared.assignments.borrow());
+        self.trusted = *channels.session.trusted.borrow();
+        self.hello_statuses = channels.tasks.statuses();
+        let assignments = Arc::clone(&channels.assignments.set.borrow());
         self.known_shards = KnownShards::of(&assignments);
         let addr = match self.own {
             IpAddr::V4(addr) => Bytes::copy_from_slice(&addr.octets()),
@@ -285,7 +285,8 @@ impl<'a> ManagerSession<'a> {
             lines: true,
             slices: true,
             shards: self.known_shards.digests(),
-            first: !*shared.confirmed.borrow() && shared.connected.borrow().is_none(),
+            first: !*channels.assignments.confirmed.borrow()
+                && channels.session.connected.borrow().is_none(),
         };
         self.described = Some(description);
         self.send(ToManager::Hello(hello)).await
@@ -298,7 +299,7 @@ impl<'a> ManagerSession<'a> {
     }
 
     fn known_position(&self) -> Position {
-        let known = self.connector.shared.assignments.borrow().position;
+        let known = self.connector.channels.assignments.set.borrow().position;
         if self.accepts_stale_assignments() { Position::default() } else { known }
     }
 
@@ -334,13 +335,13 @@ impl<'a> ManagerSession<'a> {
     }
 
     async fn heartbeat(&mut self) -> Result<(), SessionEndReason> {
-        let shared = &self.connector.shared;
-        let applied = shared.networks.borrow().applied;
-        let applied = shared.proxy_position.borrow().map_or(applied, |front| front.min(applied));
+        let channels = &self.connector.channels;
+        let applied = channels.network.status.borrow().applied;
+        let applied = channels.proxy.position.borrow().map_or(applied, |front| front.min(applied));
         let (applied, drains) = (Some(codec::position(applied)), self.drains);
         let clock = &self.connector.env.clock;
         let sent = clock.instant();
-        let asks = fencing::has_at_most_once_task(&shared.assignments.borrow());
+        let asks = fencing::has_at_most_once_task(&channels.assignments.set.borrow());
         let sent_ms = if asks { fencing::millis(sent) } else { 0 };
         let multiplier = self.connector.slow_sessions.multiplier(sent);
         let echo = self.echo.request(sent, self.heartbeat_interval, multiplier);
@@ -354,10 +355,11 @@ impl<'a> ManagerSession<'a> {
     /// they have changed.
     async fn report(
         &mut self,
-        shared: &SharedState,
+        channels: &SessionInputs,
         descriptions: &mut tokio::sync::watch::Receiver<Option<Description>>,
     ) -> Result<(), SessionEndReason> {
-        let tasks: Vec<_> = shared
+        let tasks: Vec<_> = channels
+            .tasks
             .take_unsent(MAX_STATUSES_PER_REPORT)
             .iter()
             .map(|(task, status)| codec::report(*task, status))
@@ -367,7 +369,7 @@ impl<'a> ManagerSession<'a> {
             (tasks.len() == MAX_STATUSES_PER_REPORT).then(|| self.connector.env.clock.instant());
         let description = descriptions.borrow_and_update().clone();
         let news = description.filter(|known| Some(known) != self.described.as_ref());
-        let trusted = Some(*shared.trusted.borrow()).filter(|now| *now != self.trusted);
+        let trusted = Some(*channels.session.trusted.borrow()).filter(|now| *now != self.trusted);
         if tasks.is_empty() && news.is_none() && trusted.is_none() {
             return Ok(());
         }
@@ -383,7 +385,7 @@ impl<'a> ManagerSession<'a> {
     }
 
     async fn receive(&mut self, message: ManagerMessage) -> Result<(), SessionEndReason> {
-        let shared = &self.connector.shared;
+        let channels = &self.connector.channels;
         if self.has_missed_assignments {
             return self.receive_without_journal(message);
         }
@@ -393,11 +395,11 @@ impl<'a> ManagerSession<'a> {
             Some(FromManager::Slice(slice)) => self.receive_slice(&slice).await,
             Some(FromManager::Managers(managers)) => {
                 let managers = codec::managers(&managers);
-                let news = !managers.is_empty() && *shared.managers.borrow() != managers;
+                let news = !managers.is_empty() && *channels.session.managers.borrow() != managers;
                 if news {
                     let has = |known: &[(_, SocketAddr)]| known.iter().any(|it| it.1 == self.addr);
-                    let is_renamed = has(&shared.managers.borrow()) && !has(&managers);
-                    shared.managers.send_replace(managers.clone());
+                    let is_renamed = has(&channels.session.managers.borrow()) && !has(&managers);
+                    channels.session.managers.send_replace(managers.clone());
                     self.write(JournalEntry::Managers(managers)).await;
                     // This connection may still work, but new connections to the old address fail, and log streams need
                     // one.
@@ -409,7 +411,9 @@ impl<'a> ManagerSession<'a> {
             }
             Some(FromManager::Heard(heard)) => {
                 let sent = Instant(Duration::from_millis(heard.sent_ms));
-                shared.record_acked_heartbeat(sent.min(self.connector.env.clock.instant()));
+                channels
+                    .fencing
+                    .record_acked_heartbeat(sent.min(self.connector.env.clock.instant()));
                 Ok(())
             }
             _ => self.receive_without_journal(message),
@@ -418,7 +422,7 @@ impl<'a> ManagerSession<'a> {
 
     /// Handles a message as far as that is possible without the journal.
     fn receive_without_journal(&mut self, message: ManagerMessage) -> Result<(), SessionEndReason> {
-        let shared = &self.connector.shared;
+        let channels = &self.connector.channels;
         self.echo = EchoTimer::new(self.connector.env.clock.instant());
         match message.kind {
             Some(
@@ -438,7 +442,7 @@ impl<'a> ManagerSession<'a> {
             }
             Some(FromManager::Role(change)) => {
                 let role = if change.role == 1 { Role::Manager } else { Role::Worker };
-                shared.role.send_replace(Some(role));
+                channels.session.role.send_replace(Some(role));
             }
             Some(FromManager::Trust(trust)) => {
                 let digest = <[u8; 32]>::try_from(&*trust.digest);
@@ -447,20 +451,23 @@ impl<'a> ManagerSession<'a> {
                         "the digest of the root CA certificates is not 32 bytes long".to_owned(),
                     )
                 };
-                shared.desired_trust.send_replace(Some(digest.map_err(wrong)?));
+                channels.session.desired_trust.send_replace(Some(digest.map_err(wrong)?));
             }
             Some(FromManager::Settled(settled)) => {
                 // Zero means that the leader does not know the index.
-                shared.settled.send_replace(Some(settled.index).filter(|index| *index > 0));
+                channels
+                    .session
+                    .settled
+                    .send_replace(Some(settled.index).filter(|index| *index > 0));
             }
             Some(FromManager::Ack(ack)) => {
                 self.committed = ack.reports.min(self.sent);
                 // The manager counts the Hello message as the first report.
-                publish_if_changed(&shared.committed_addr, Some(self.own));
+                publish_if_changed(&channels.address.committed, Some(self.own));
                 if let Some(described) = self.described.as_ref().filter(|_| ack.reports > self.sent)
                 {
                     let at = described.volume_leases.suspended_at;
-                    publish_if_changed(&shared.committed_suspension, at);
+                    publish_if_changed(&channels.fencing.committed_suspension, at);
                 }
             }
             Some(FromManager::Welcome(welcome)) => self.apply_welcome(&welcome),

@@ -48,7 +48,7 @@ impl SessionMigrationBackoff {
         from: SocketAddr,
     ) -> ManagerSession<'a> {
         let is_own = |manager: SocketAddr| connector.is_own(manager);
-        let mut managers = connector.shared.managers.subscribe();
+        let mut managers = connector.channels.session.managers.subscribe();
         while is_own(from) {
             let is_alone = |known: &Vec<(_, SocketAddr)>| known.iter().all(|(_, it)| is_own(*it));
             if managers.wait_for(|known| !is_alone(known)).await.is_err() {

@@ -8,7 +8,7 @@ use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{Config, Secret, ServiceSpec, Task};
 use swarm_runtime::spec;
 
-use super::fencing::writer_stop::WriterStopMode;
+use super::fencing::status::WriterStopMode;
 use super::step::DesiredTaskState;
 use crate::fencing::status::{LeaderContact, VolumeLeaseState, VolumeLeases};
 

@@ -9,14 +9,17 @@ use swarm_domain::NodeId;
 use swarm_domain::admission::MountAccess;
 use swarm_env::AsyncTaskScope;
 use swarm_transport::{ManagerLink, Tunnel, TunnelError};
+use swarm_volumes::VolumeManager;
 use swarm_wire::node::tunnel_request::Kind;
 use swarm_wire::node::{LineCall, LineFrame, LineHead, TunnelRequest};
 use tokio::sync::Semaphore;
 
+use super::blobs::BlobService;
+use super::channels::TunnelInputs;
 use super::connectivity::tunnel_port;
 use super::csi::CsiPlugins;
 use super::fencing::writer_stop;
-use super::volume::VolumeManager;
+use super::node_policy::NodeAdmissionPolicyEnforcer;
 use super::{images, ports};
 
 /// Maximum number of concurrent tunnels: many users may exec into the containers of one node.
@@ -26,6 +29,9 @@ const MAX_TUNNELS: usize = 256;
 #[derive(Clone, Debug)]
 pub(super) struct TunnelServer {
     pub(super) node: NodeId,
+    pub(super) channels: Arc<TunnelInputs>,
+    pub(super) node_policy: NodeAdmissionPolicyEnforcer,
+    pub(super) blobs: BlobService,
     pub(super) volumes: VolumeManager,
     pub(super) link: Arc<dyn ManagerLink>,
     pub(super) scope: AsyncTaskScope,
@@ -69,35 +75,34 @@ impl TunnelServer {
 
     /// Serves a manager's request over a tunnel. An empty first message tells the manager that the request is accepted.
     async fn serve(&self, request: TunnelRequest, tunnel: Tunnel) -> Result<(), TunnelError> {
+        let (VolumeManager { env, runtime, .. }, channels) = (&self.volumes, &self.channels);
         match request.kind {
             Some(Kind::Engine(_)) => {
-                self.volumes.node_policy.permits_engine().map_err(TunnelError::Refused)?;
+                self.node_policy.permits_engine().map_err(TunnelError::Refused)?;
                 let engine = self.volumes.runtime.connect().await;
                 let engine = engine.map_err(|error| TunnelError::Refused(error.to_string()))?;
                 tunnel.to.send(Bytes::new()).await?;
                 tunnel.join(engine).await
             }
             Some(Kind::TaskPort(options)) => {
-                let VolumeManager { env, shared, runtime, .. } = &self.volumes;
-                let port = ports::open(shared, env, &self.scope, &**runtime, &options).await;
+                let port = ports::open(channels, env, &self.scope, &**runtime, &options).await;
                 let port = port.map_err(TunnelError::Refused)?;
                 tunnel.to.send(Bytes::new()).await?;
                 ports::relay(tunnel, port).await
             }
             Some(Kind::TunnelPortCheck(check)) => {
-                let VolumeManager { env, shared, .. } = &self.volumes;
-                tunnel_port::serve(env, shared, self.node, &check, tunnel).await
+                tunnel_port::serve(env, channels, self.node, &check, tunnel).await
             }
             Some(Kind::PulledImages(_)) => {
                 images::send_pulled(&*self.volumes.runtime, tunnel).await
             }
             Some(Kind::CsiPlugin(request)) => self.csi.serve(request, tunnel).await,
-            Some(Kind::Blobs(_)) => self.volumes.images.blobs.serve(tunnel).await,
+            Some(Kind::Blobs(_)) => self.blobs.serve(tunnel).await,
             Some(Kind::VolumeSource(options)) => self.volumes.send_volume(options, tunnel).await,
             Some(Kind::VolumeTarget(options)) => self.volumes.receive_volume(options, tunnel).await,
             Some(Kind::VolumeBackup(options) | Kind::StrictVolumeBackup(options)) => {
                 if !options.command.is_empty() {
-                    self.volumes.node_policy.permits_engine().map_err(TunnelError::Refused)?;
+                    self.node_policy.permits_engine().map_err(TunnelError::Refused)?;
                 }
                 self.volumes.check_location(&options.directory, MountAccess::Write).await?;
                 self.volumes.back_up(options, tunnel).await
@@ -121,8 +126,7 @@ impl TunnelServer {
                 self.volumes.supersede(options, tunnel).await
             }
             Some(Kind::WriterStop(request)) => {
-                let VolumeManager { env, shared, .. } = &self.volumes;
-                writer_stop::begin(shared, &request, env.clock.now()).await;
+                writer_stop::begin(channels, &request, env.clock.now()).await;
                 tunnel.to.send(Bytes::new()).await?;
                 tunnel.to.end().await
             }

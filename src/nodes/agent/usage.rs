@@ -26,8 +26,8 @@ use swarm_wire::node::agent_message::Kind;
 use swarm_wire::node::{AgentMessage, UsageReport, UsageRequest};
 use tokio::sync::mpsc;
 
+use super::channels::UsageInputs;
 use super::overlay_driver::OverlayDriver;
-use super::shared_state::SharedState;
 use billing::CumulativeUsageStore;
 use connection_rates::ServiceConnectionRates;
 use history::UsageHistory;
@@ -67,7 +67,7 @@ struct UsageResponse {
 #[derive(Debug)]
 pub(super) struct UsageCollector {
     env: Env,
-    shared: Arc<SharedState>,
+    channels: Arc<UsageInputs>,
     node: NodeId,
     mounts: CgroupMounts,
     host: LastUsageReading,
@@ -110,7 +110,7 @@ impl LastUsageReading {
 impl UsageCollector {
     pub(super) fn new(
         env: Env,
-        shared: Arc<SharedState>,
+        channels: Arc<UsageInputs>,
         node: NodeId,
         folder: PathBuf,
         overlay_driver: Arc<dyn OverlayDriver>,
@@ -133,7 +133,7 @@ impl UsageCollector {
             },
             overlay_driver,
             env,
-            shared,
+            channels,
             node,
             mounts: CgroupMounts::parse(&mounts),
             host: LastUsageReading { at: now, usage: host },
@@ -147,7 +147,7 @@ impl UsageCollector {
         };
         meter.sync_containers();
         // Usage before this process started does not count.
-        let auxiliaries = meter.shared.auxiliary_containers();
+        let auxiliaries = meter.channels.tasks.auxiliary_containers();
         for (task, (group, seen)) in &mut meter.tasks {
             let auxiliaries = auxiliaries.get(task).map_or(&[][..], Vec::as_slice);
             seen.usage = group.usage_with(&*meter.env.machine, auxiliaries).unwrap_or_default();
@@ -226,7 +226,7 @@ impl UsageCollector {
             }
             UsageReportKind::Responses => {
                 let (mut responses, now) = (Vec::new(), self.env.clock.instant());
-                self.shared.responses.send_modify(|log| responses = log.take(now));
+                self.channels.proxy.responses.send_modify(|log| responses = log.take(now));
                 return vec![NodeUsage { responses, ..about }];
             }
             UsageReportKind::Series => {
@@ -241,7 +241,7 @@ impl UsageCollector {
         let mut now = self.reading();
         let Some(since) = query.since else {
             query.select(&mut now);
-            now.directories = self.shared.directories.borrow().clone();
+            now.directories = self.channels.reports.directories.borrow().clone();
             return vec![now];
         };
         let mut readings: Vec<_> = self.history.read(since).collect();
@@ -251,7 +251,7 @@ impl UsageCollector {
 
     /// Returns the requests that the reverse proxy has handled in the last minute.
     fn last_minute(&mut self) -> TrafficDelta {
-        let traffic = Arc::clone(&self.shared.traffic.borrow());
+        let traffic = Arc::clone(&self.channels.proxy.traffic.borrow());
         self.routes.update(traffic, self.env.clock.instant())
     }
 
@@ -272,7 +272,7 @@ impl UsageCollector {
     /// Counts connections by source and destination service. Two kinds are counted, both of which pass through this node:
     /// connections to this node's tasks, and connections from this node's tasks to service instances outside the cluster.
     fn links(&self) -> BTreeMap<(Option<ServiceId>, ServiceId), u64> {
-        let assignments = self.shared.assignments.borrow().clone();
+        let assignments = self.channels.assignments.set.borrow().clone();
         let (mut owners, mut own) = (BTreeMap::new(), BTreeSet::new());
         let mut outside = BTreeMap::new();
         for set in assignments.endpoints.values() {
@@ -303,7 +303,7 @@ impl UsageCollector {
     /// The packets that this node's network policy has denied, with IP addresses replaced by service names where these
     /// are known.
     fn refused(&self) -> BTreeMap<(String, String), u64> {
-        let assignments = self.shared.assignments.borrow().clone();
+        let assignments = self.channels.assignments.set.borrow().clone();
         let mut names: BTreeMap<IpAddr, &str> = BTreeMap::new();
         for set in assignments.endpoints.values() {
             names.extend(set.endpoints.iter().map(|it| (it.addr, &*set.name)));
@@ -327,7 +327,7 @@ impl UsageCollector {
     /// Updates the set of containers whose usage is measured: adds those that have started, and removes those that have
     /// exited.
     fn sync_containers(&mut self) {
-        let containers = self.shared.containers();
+        let containers = self.channels.tasks.containers();
         self.tasks.retain(|task, (group, _)| {
             containers.get(task).is_some_and(|container| container.pid == group.pid())
         });
@@ -345,11 +345,11 @@ impl UsageCollector {
     /// Returns how many connections and reverse proxy requests this node has forwarded to each service so far.
     fn opened(&self) -> BTreeMap<ServiceId, u64> {
         let mut opened = self.overlay_driver.forwarded_connections();
-        let traffic = Arc::clone(&self.shared.traffic.borrow());
+        let traffic = Arc::clone(&self.channels.proxy.traffic.borrow());
         if traffic.services.is_empty() {
             return opened;
         }
-        let assignments = Arc::clone(&self.shared.assignments.borrow());
+        let assignments = Arc::clone(&self.channels.assignments.set.borrow());
         let sets = assignments.reverse_proxy_backends();
         let ids: BTreeMap<&str, ServiceId> = sets.map(|it| (&*it.name, it.service)).collect_map();
         for (name, count) in &traffic.services {
@@ -369,7 +369,7 @@ impl UsageCollector {
             self.host.update(usage, now);
             let opened = self.opened();
             self.requests.update(opened, now);
-            self.routes.update(Arc::clone(&self.shared.traffic.borrow()), now);
+            self.routes.update(Arc::clone(&self.channels.proxy.traffic.borrow()), now);
         }
     }
 
@@ -379,7 +379,8 @@ impl UsageCollector {
         let now = self.env.clock.instant();
         self.read_host(now);
         self.sync_containers();
-        let (machine, auxiliaries) = (&*self.env.machine, self.shared.auxiliary_containers());
+        let (machine, auxiliaries) =
+            (&*self.env.machine, self.channels.tasks.auxiliary_containers());
         let is_old = |seen: &LastUsageReading| now.since(seen.at) >= READING_TTL;
         let mut growth = Vec::new();
         for (task, (group, seen)) in &mut self.tasks {
@@ -405,11 +406,11 @@ impl UsageCollector {
         if !has_kernel {
             return;
         }
-        let assignments = Arc::clone(&self.shared.assignments.borrow());
+        let assignments = Arc::clone(&self.channels.assignments.set.borrow());
         let version = |id: &TaskId| assignments.task(*id).map(|it| (*id, (it.service, it.spec)));
         reading.task_versions = reading.tasks.keys().filter_map(version).collect_map();
-        let traffic = Arc::clone(&self.shared.traffic.borrow());
-        let routes = Arc::clone(&self.shared.proxy_status.borrow().routes);
+        let traffic = Arc::clone(&self.channels.proxy.traffic.borrow());
+        let routes = Arc::clone(&self.channels.proxy.status.borrow().routes);
         reading.service_requests = self.recent.new_requests(traffic, &routes, &assignments);
         self.recent.push(reading.clone());
         if reading.at.since(self.last_recorded.at) >= HISTORY_INTERVAL || self.recent.is_overdue() {
@@ -421,7 +422,7 @@ impl UsageCollector {
 
     /// Adds the resources that tasks have consumed since their previous readings to the totals of their services.
     fn add_to_totals(&mut self, growth: &[(TaskId, Usage, Duration)]) {
-        let assignments = self.shared.assignments.borrow().clone();
+        let assignments = self.channels.assignments.set.borrow().clone();
         let spec = |task: &TaskId| {
             let task = assignments.task(*task)?;
             Some(&assignments.spec(task.service, task.spec)?.spec)
@@ -459,7 +460,7 @@ impl UsageCollector {
             }
         }
         self.services = sums;
-        self.shared.usage.send_replace(Arc::new(self.services.clone()));
+        self.channels.reports.usage.send_replace(Arc::new(self.services.clone()));
     }
 }
 

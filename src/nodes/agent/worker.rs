@@ -51,11 +51,11 @@ enum TaskAssignmentOrigin {
 /// Starts and updates one task runner for each task that is assigned to this node, for as long as the agent runs.
 pub(super) async fn run(context: Arc<TaskRunnerContext>) {
     let (ended, mut over) = mpsc::channel(QUEUE_CAPACITY);
-    let mut sets = context.shared.assignments.subscribe();
-    let mut confirmed = context.shared.confirmed.subscribe();
-    let mut contacts = context.shared.contact.subscribe();
-    let mut leases = context.shared.volume_leases.subscribe();
-    let mut disconnected = context.shared.disconnected_tasks.subscribe();
+    let mut sets = context.channels.assignments.set.subscribe();
+    let mut confirmed = context.channels.assignments.confirmed.subscribe();
+    let mut contacts = context.channels.fencing.contact.subscribe();
+    let mut leases = context.channels.fencing.volume_leases.subscribe();
+    let mut disconnected = context.channels.network.disconnected_tasks.subscribe();
     let mut hints = Arc::clone(&context.runtime).watch();
     let sweep = Arc::new(Notify::new());
     let mut orphans = sweeper(&context, &sweep);
@@ -97,7 +97,7 @@ fn sweeper(context: &Arc<TaskRunnerContext>, request: &Arc<Notify>) -> mpsc::Rec
     scope.spawn("sweeper", async move {
         loop {
             request.notified().await;
-            if !*context.shared.confirmed.borrow() {
+            if !*context.channels.assignments.confirmed.borrow() {
                 continue;
             }
             let (files, images) = (context.files.clone(), context.image_mounts.clone());
@@ -171,7 +171,7 @@ impl TaskRunnerSupervisor {
     ) {
         let goal = DesiredTaskState::of(task.desired);
         let inputs = inputs(set, task, goal).map(Arc::new);
-        let known = self.context.shared.status(task.id);
+        let known = self.context.channels.tasks.status(task.id);
         let status = match known {
             Some(known) => known.join(task.status.clone()),
             None => task.status.clone(),
@@ -179,8 +179,8 @@ impl TaskRunnerSupervisor {
         let fresh = origin == TaskAssignmentOrigin::Session && status.state <= TaskState::Assigned
             || self.context.env.faults.has(InjectedBug::AdoptsNothing);
         let seen = if fresh { ObservedContainer::Absent } else { ObservedContainer::Unknown };
-        let contact = *self.context.shared.contact.borrow();
-        let leases = Arc::clone(&self.context.shared.volume_leases.borrow());
+        let contact = *self.context.channels.fencing.contact.borrow();
+        let leases = Arc::clone(&self.context.channels.fencing.volume_leases.borrow());
         let order = TaskAssignment { goal, is_paused: task.paused, inputs, contact, leases };
         self.spawn(task.id, order, status, seen);
     }
@@ -229,7 +229,7 @@ impl TaskRunnerSupervisor {
                 }
             }
             None => {
-                self.context.shared.engine_changed();
+                self.context.channels.tasks.engine_changed();
                 for running in self.runners.values() {
                     running.hint.notify_one();
                 }

@@ -6,7 +6,7 @@
 //! `state/volumes` and [`data`](super::data).
 //!
 //! The assignment also records each volume's data set in the task. Before the node creates a container, it checks that the
-//! volume exists and has no marker (`agent/volume/marker`).
+//! volume exists and has no marker (`volumes/marker`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -135,8 +135,8 @@ impl ClusterImageFetcher {
         image: &ClusterImageReference,
         blob: String,
     ) -> Result<Tunnel, BlobStoreError> {
-        let BlobService { env, shared, link, .. } = &self.blobs;
-        let mut connected = shared.connected.subscribe();
+        let BlobService { env, channels, link, .. } = &self.blobs;
+        let mut connected = channels.session.connected.subscribe();
         let session = async { *connected.wait_for(Option::is_some).await.ok()? };
         let manager = env.clock.timeout(SESSION_TIMEOUT, session).await.ok().flatten();
         let manager = manager.ok_or_else(|| {

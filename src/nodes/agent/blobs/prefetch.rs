@@ -25,8 +25,8 @@ type WantedVersion = (Arc<SpecVersion>, BTreeSet<ClusterImageReference>);
 impl ClusterImageFetcher {
     /// Starts and cancels prefetches as the assignments change.
     pub(super) async fn run_prefetches(self) {
-        let (shared, scope) = (&self.blobs.shared, &self.blobs.scope);
-        let mut sets = shared.assignments.subscribe();
+        let (channels, scope) = (&self.blobs.channels, &self.blobs.scope);
+        let mut sets = channels.assignments.set.subscribe();
         let mut started: BTreeMap<(ServiceId, VersionNumber), AsyncTaskScope> = BTreeMap::new();
         loop {
             let set = Arc::clone(&sets.borrow_and_update());
@@ -34,7 +34,7 @@ impl ClusterImageFetcher {
             for (_, prefetch) in started.extract_if(.., |key, _| !wanted.contains_key(key)) {
                 prefetch.cancel();
             }
-            shared.image_prefetches.send_if_modified(|reports| {
+            channels.reports.image_prefetches.send_if_modified(|reports| {
                 let count = reports.len();
                 reports.retain(|service, it| wanted.contains_key(&(*service, it.version)));
                 reports.len() != count
@@ -55,7 +55,7 @@ impl ClusterImageFetcher {
     async fn prefetch_with_retries(self, (version, images): WantedVersion) {
         let report = |error| {
             let outcome = ImagePrefetch { version: version.number, error };
-            self.blobs.shared.image_prefetches.send_if_modified(|reports| {
+            self.blobs.channels.reports.image_prefetches.send_if_modified(|reports| {
                 let known = reports.entry(version.service).or_default();
                 // A cancelled prefetch may end just after that of a newer version.
                 known.version <= outcome.version && std::mem::replace(known, outcome) != *known

@@ -124,7 +124,7 @@ impl BlobService {
     async fn sweep(&self, sweep: BlobSweep) -> Result<BlobSweepOutcome, BlobStoreError> {
         let mut keep = sweep.keep_images.clone();
         let mut outcome = self.on_disk(move |store| store.sweep(&sweep)).await?;
-        let set = std::sync::Arc::clone(&self.shared.assignments.borrow());
+        let set = std::sync::Arc::clone(&self.channels.assignments.set.borrow());
         let tasks = set.tasks().filter(|task| task.is_live());
         let specs = tasks.filter_map(|task| set.spec(task.service, task.spec));
         let named = specs.flat_map(|version| version.spec.task_template.cluster_images());

@@ -75,7 +75,7 @@ impl BlobService {
         blob: BlobDescriptor,
         peer: Option<NodeId>,
     ) -> Option<Tunnel> {
-        let (peer, addr) = (peer?, *self.shared.addr.borrow());
+        let (peer, addr) = (peer?, *self.channels.address.advertised.borrow());
         let listener = self.link.direct()?.listen(addr).await.ok()?;
         let address = SocketAddr::new(addr, listener.port().ok()?).to_string();
         send_blob_frame(manager, Frame::Listener(address)).await.ok()?;

@@ -18,7 +18,7 @@ use swarm_domain::{AssignmentSet, NodeId, TaskId};
 use swarm_env::{AsyncTaskScope, Env, Instant};
 use tokio::net::TcpStream;
 
-use crate::shared_state::SharedState;
+use crate::channels::ConnectivityInputs;
 
 /// The delay before the ports of this node's tasks are checked after a change. It batches changes, and gives a new
 /// container time to open its port.
@@ -100,8 +100,14 @@ enum BackendPoolHealth {
 }
 
 /// Periodically checks the reverse proxy backends (tasks) on this node, for as long as the agent runs.
-pub(crate) async fn run(env: Env, shared: Arc<SharedState>, node: NodeId, scope: AsyncTaskScope) {
-    let (mut sets, mut proxy) = (shared.assignments.subscribe(), shared.proxy_status.subscribe());
+pub(crate) async fn run(
+    env: Env,
+    channels: Arc<ConnectivityInputs>,
+    node: NodeId,
+    scope: AsyncTaskScope,
+) {
+    let (mut sets, mut proxy) =
+        (channels.assignments.set.subscribe(), channels.proxy.status.subscribe());
     let mut histories: BTreeMap<Backend, BackendCheckHistory> = BTreeMap::new();
     loop {
         let next_check = histories.values().map(|it| it.next_check).min();
@@ -109,7 +115,7 @@ pub(crate) async fn run(env: Env, shared: Arc<SharedState>, node: NodeId, scope:
         let has_changed = tokio::select! {
             biased;
             Ok(()) = proxy.changed() => true,
-            Ok(()) = sets.changed(), if !shared.proxy_status.borrow().routes.routes.is_empty() => true,
+            Ok(()) = sets.changed(), if !channels.proxy.status.borrow().routes.routes.is_empty() => true,
             () = env.clock.sleep(pause.unwrap_or_default()), if pause.is_some() => false,
             else => return,
         };
@@ -128,15 +134,19 @@ pub(crate) async fn run(env: Env, shared: Arc<SharedState>, node: NodeId, scope:
             false => BackendPoolHealth::Passing,
         };
         let due = histories.iter_mut().filter(|(_, history)| history.next_check <= now);
-        let (env, shared, scope, health) = (&env, &shared, &scope, &health);
+        let (env, channels, scope, health) = (&env, &channels, &scope, &health);
         join_all(due.map(|(backend, history)| async move {
-            history.record(now, check_port(env, shared, scope, *backend).await, health(&backend.0));
+            history.record(
+                now,
+                check_port(env, channels, scope, *backend).await,
+                health(&backend.0),
+            );
         }))
         .await;
         let failures =
             histories.iter().filter_map(|(it, past)| past.failure(now, *it, health(&it.0)));
         let failures: Vec<_> = failures.take(ConnectivityFailures::MAX_BACKENDS).collect();
-        shared.connectivity.send_if_modified(|known| {
+        channels.network.connectivity.send_if_modified(|known| {
             let is_new = known.backends != failures;
             known.backends = failures;
             is_new
@@ -161,11 +171,11 @@ fn local_backends(set: &AssignmentSet, routes: &RouteTable, node: NodeId) -> Vec
 /// Returns why a backend's port is closed; `None` if it is open, or if the check is inconclusive.
 async fn check_port(
     env: &Env,
-    shared: &SharedState,
+    channels: &ConnectivityInputs,
     scope: &AsyncTaskScope,
     (task, addr): Backend,
 ) -> Option<BackendFailureCause> {
-    let status = shared.status(task).filter(|status| status.serves())?;
+    let status = channels.tasks.status(task).filter(|status| status.serves())?;
     let pid = status.container?.pid;
     let listeners = scope.blocking(move || swarm_overlay::other_tcp_listeners(pid, addr)).await??;
     let error = env.clock.timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await.ok()?.err()?;

@@ -9,19 +9,19 @@ use swarm_domain::node::connectivity::{ConnectivityFailures, PrimaryListener};
 use swarm_domain::{AssignmentSet, Task};
 use swarm_env::{AsyncTaskScope, Env};
 
-use crate::shared_state::SharedState;
+use crate::channels::ConnectivityInputs;
 
 /// The delay after the start of a task, in which a quick server opens its port.
 const START_DELAY: Duration = Duration::from_secs(2);
 const INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) async fn run(env: Env, shared: Arc<SharedState>, scope: AsyncTaskScope) {
-    let mut started = shared.started.subscribe();
+pub(super) async fn run(env: Env, channels: Arc<ConnectivityInputs>, scope: AsyncTaskScope) {
+    let mut started = channels.tasks.started.subscribe();
     loop {
         env.clock.sleep(START_DELAY).await;
         started.borrow_and_update();
-        let (set, mut found) = (Arc::clone(&shared.assignments.borrow()), Vec::new());
-        let containers = shared.containers();
+        let (set, mut found) = (Arc::clone(&channels.assignments.set.borrow()), Vec::new());
+        let containers = channels.tasks.containers();
         for task in set.tasks().filter(|it| has_several_addresses(&set, it)) {
             let Some(container) = containers.get(&task.id) else { continue };
             let (pid, primary) = (container.pid, task.addresses[0].addr);
@@ -34,7 +34,7 @@ pub(super) async fn run(env: Env, shared: Arc<SharedState>, scope: AsyncTaskScop
             }
         }
         found.truncate(ConnectivityFailures::MAX_BACKENDS);
-        shared.connectivity.send_if_modified(|known| {
+        channels.network.connectivity.send_if_modified(|known| {
             let is_new = known.primary_listeners != found;
             known.primary_listeners = found;
             is_new

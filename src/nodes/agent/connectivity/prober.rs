@@ -15,19 +15,20 @@ use swarm_env::Env;
 
 use self::schedule::{HEDGE_DELAY, ProbeSchedule, ROUND_INTERVAL, TIMEOUT};
 use self::targets::{ProbeAddresses, ProbeTargets};
+use crate::channels::ConnectivityInputs;
 use crate::routing::ProbeTarget;
-use crate::shared_state::SharedState;
 use crate::{OverlayDriver, ProbeOutcome};
 
 /// Probes for as long as the agent runs.
 pub(super) async fn run(
     env: Env,
     overlay: Arc<dyn OverlayDriver>,
-    shared: Arc<SharedState>,
+    channels: Arc<ConnectivityInputs>,
     node: NodeId,
 ) {
     let clock = &env.clock;
-    let (mut sets, mut suspects) = (shared.assignments.subscribe(), shared.suspects.subscribe());
+    let (mut sets, mut suspects) =
+        (channels.assignments.set.subscribe(), channels.assignments.suspects.subscribe());
     sets.mark_changed();
     suspects.mark_changed();
     let (mut schedule, mut probes) = (ProbeSchedule::new(node), FuturesUnordered::new());
@@ -47,7 +48,7 @@ pub(super) async fn run(
                     schedule.set_targets(ProbeTargets::of(&set, node));
                 }
                 schedule.begin_round(|| overlay.addresses_in_use());
-                if shared.connected.borrow().is_none() {
+                if channels.session.connected.borrow().is_none() {
                     schedule.sweep();
                 }
                 round = clock.tick(ROUND_INTERVAL);
@@ -68,9 +69,9 @@ pub(super) async fn run(
         if probes.is_empty() {
             hedge = None;
         }
-        shared.publish_liveness(schedule.liveness());
+        channels.assignments.publish_liveness(schedule.liveness());
         let failed = schedule.failed_paths();
-        shared.connectivity.send_if_modified(|known| {
+        channels.network.connectivity.send_if_modified(|known| {
             let is_new = known.peers != failed;
             known.peers = failed;
             is_new

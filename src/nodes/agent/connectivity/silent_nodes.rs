@@ -13,7 +13,7 @@ use swarm_domain::node::outage::SilentNodeProbe;
 use swarm_domain::{AssignmentSet, NetworkId, NodeId, ServiceId};
 use swarm_env::Env;
 
-use crate::shared_state::SharedState;
+use crate::channels::ConnectivityInputs;
 use crate::{OverlayDriver, ProbeOutcome};
 
 /// The number of a network's nodes that report on its silent nodes.
@@ -94,10 +94,10 @@ async fn probe(
 pub(crate) async fn run(
     env: Env,
     overlay: Arc<dyn OverlayDriver>,
-    shared: Arc<SharedState>,
+    channels: Arc<ConnectivityInputs>,
     node: NodeId,
 ) {
-    let mut sets = shared.assignments.subscribe();
+    let mut sets = channels.assignments.set.subscribe();
     let mut index = SuspectIndex::default();
     let mut failures: BTreeMap<ProbeTarget, u8> = BTreeMap::new();
     let (mut probed, mut due) = (Vec::new(), env.clock.instant());
@@ -120,7 +120,7 @@ pub(crate) async fn run(
             });
             let counted = join_all(probes).await;
             failures = counted.into_iter().flatten().collect_map();
-            publish(&shared, &failures);
+            publish(&channels, &failures);
             (probed, due) = (targets, env.clock.instant().after(INTERVAL));
         }
         if probed.is_empty() {
@@ -131,14 +131,14 @@ pub(crate) async fn run(
     }
 }
 
-fn publish(shared: &SharedState, failures: &BTreeMap<ProbeTarget, u8>) {
+fn publish(channels: &ConnectivityInputs, failures: &BTreeMap<ProbeTarget, u8>) {
     let results = failures.iter().map(|(&(node, network), count)| SilentNodeProbe {
         node,
         network,
         responds: *count < FAILURE_THRESHOLD,
     });
     let results: Vec<_> = results.collect();
-    shared.connectivity.send_if_modified(|known| {
+    channels.network.connectivity.send_if_modified(|known| {
         let is_new = known.silent_nodes != results;
         known.silent_nodes = results;
         is_new

@@ -18,7 +18,7 @@ use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::TunnelPortCheck;
 use tokio::net::UdpSocket;
 
-use crate::shared_state::SharedState;
+use crate::channels::TunnelInputs;
 
 /// How long this node listens on the WireGuard port for the manager's signal to start the connectivity check, while the
 /// other nodes get ready.
@@ -31,21 +31,21 @@ const SEND_INTERVAL: Duration = Duration::from_millis(250);
 /// Serves a manager's request to check that the nodes can reach each other on the WireGuard UDP port.
 pub(crate) async fn serve(
     env: &Env,
-    shared: &SharedState,
+    channels: &TunnelInputs,
     node: NodeId,
     request: &TunnelPortCheck,
     mut tunnel: Tunnel,
 ) -> Result<(), TunnelError> {
     let refused =
         |error: io::Error| TunnelError::Refused(format!("cannot check the port: {error}"));
-    let set = shared.assignments.borrow().clone();
+    let set = channels.assignments.set.borrow().clone();
     let own = set.peer(node).ok_or_else(|| refused(io::ErrorKind::AddrNotAvailable.into()))?;
     let port = OverlayTransport::WireGuard.udp_port(own.port);
     let peers = set.peers().filter(|it| it.node != node && it.nat.is_none());
     let peers = peers.filter(|it| it.addr.is_ipv4() == own.addr.is_ipv4());
     let peers = peers.map(|it| (it.node, SocketAddr::new(it.addr, port))).collect_map();
     let has_wireguard =
-        shared.networks.borrow().tunnel.as_ref().is_some_and(|it| it.cipher.is_some());
+        channels.network.status.borrow().tunnel.as_ref().is_some_and(|it| it.cipher.is_some());
     let local = own.underlay_addr();
     let receiver = match UdpSocket::bind((local, port)).await {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && has_wireguard => {

@@ -126,7 +126,7 @@ impl CsiPlugins {
                 sockets
                     .extend(source.instances().into_iter().map(|it| ((name.clone(), it[0]), it)));
             }
-            self.shared.csi.send_if_modified(|report| {
+            self.channels.reports.csi.send_if_modified(|report| {
                 let count = report.plugins.len();
                 report.plugins.retain(|key, _| sockets.contains_key(key));
                 report.plugins.len() != count
@@ -145,7 +145,7 @@ impl CsiPlugins {
     /// Keeps the report on the socket for these services up to date.
     async fn probe(&self, name: String, services: &'static [CsiService]) {
         let key = (name.clone(), services[0]);
-        let known = self.shared.csi.borrow().plugins.get(&key).cloned();
+        let known = self.channels.reports.csi.borrow().plugins.get(&key).cloned();
         let mut info = known.unwrap_or_else(|| CsiPluginInfo {
             plugin_name: name.clone(),
             ..CsiPluginInfo::default()
@@ -159,7 +159,7 @@ impl CsiPlugins {
                 Ok(found) => info = found,
                 Err(error) => info.error = Some(error.message),
             }
-            self.shared.csi.send_if_modified(|report| {
+            self.channels.reports.csi.send_if_modified(|report| {
                 report.plugins.insert(key.clone(), info.clone()).as_ref() != Some(&info)
             });
             self.env.clock.sleep(PROBE_INTERVAL).await;

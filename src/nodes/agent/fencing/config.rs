@@ -6,7 +6,7 @@ use swarm_domain::collections::CollectMap as _;
 use swarm_domain::volume::lease::{FencingMode, LEASE_PORT, VolumeLease};
 use swarm_domain::{AssignmentSet, NodeId, Task, TaskState};
 
-use super::writer_stop::WriterStopMode;
+use super::status::WriterStopMode;
 use crate::AgentHandle;
 use crate::fencing::watchdog::config::{
     GrantedLease, LeasePeer, SourceStatus, WatchdogConfig, WriterConfig,
@@ -64,12 +64,13 @@ impl AgentHandle {
         let spec = &set.spec(task.service, task.spec)?.spec;
         let of_volume = |volume: &str| modes.get(volume).copied();
         let mode = FencingMode::of_task(task, spec, of_volume, |it| it.is_fencing_exempt)?;
-        let status = self.shared.status(task.id)?;
+        let status = self.channels.tasks.status(task.id)?;
         if !(TaskState::Starting..=TaskState::Running).contains(&status.state) {
             return None;
         }
-        let others = self.shared.auxiliary_containers().remove(&task.id).unwrap_or_default();
-        let stop = self.shared.volume_leases.borrow().stops.get(&task.id).copied();
+        let others =
+            self.channels.tasks.auxiliary_containers().remove(&task.id).unwrap_or_default();
+        let stop = self.channels.fencing.volume_leases.borrow().stops.get(&task.id).copied();
         Some(WriterConfig {
             mode,
             volumes: spec.written_volumes(task.slot).collect(),

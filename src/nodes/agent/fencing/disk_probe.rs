@@ -90,15 +90,15 @@ impl AgentHandle {
 
     /// Whether the node lets its volume leases expire, and then gives them up.
     pub(super) fn is_releasing_leases(&self) -> bool {
-        *self.shared.is_disk_hanging.borrow()
-            && self.shared.volume_faults.borrow().broken_disk().is_some()
+        *self.channels.fencing.is_disk_hanging.borrow()
+            && self.channels.fencing.volume_faults.borrow().broken_disk().is_some()
     }
 
     /// Returns the target when it needs no more probes.
     async fn probe_disk(&self, target: DiskProbeTarget) -> DiskProbeTarget {
         let (mut root, mut fault) = (None, None);
         while fault.is_some()
-            || self.probe_targets(&self.shared.assignments.borrow()).contains(&target)
+            || self.probe_targets(&self.channels.assignments.set.borrow()).contains(&target)
         {
             self.deps.env.clock.sleep(PROBE_INTERVAL).await;
             // The engine is asked once, since it fails together with its disk.
@@ -143,13 +143,13 @@ impl AgentHandle {
 
     fn have_tasks_stopped(&self, volume: &str) -> bool {
         let (set, running) =
-            (self.shared.assignments.borrow().clone(), self.shared.running_tasks());
+            (self.channels.assignments.set.borrow().clone(), self.channels.tasks.running_tasks());
         let users = set.tasks().filter(|task| task.volumes.iter().any(|it| it.name == volume));
         users.map(|it| running.contains(&it.id)).max() == Some(false)
     }
 
     fn set_disk_fault(&self, target: &DiskProbeTarget, fault: Option<DiskFault>) {
-        self.shared.volume_faults.send_if_modified(|report| {
+        self.channels.fencing.volume_faults.send_if_modified(|report| {
             let before = match (target, fault) {
                 (DiskProbeTarget::Volume(name), Some(fault)) => {
                     let probe = FailedDiskProbe { fault, since: Timestamp::default() };

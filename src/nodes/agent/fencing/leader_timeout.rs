@@ -16,7 +16,7 @@ use swarm_env::{Env, Instant};
 
 use super::status::LeaderContact;
 use crate::AgentSettings;
-use crate::shared_state::SharedState;
+use crate::channels::FencingInputs;
 
 /// Name of the file in the run directory that stores the time of the last acknowledged heartbeat.
 const HEARTBEAT_FILE: &str = "heard";
@@ -42,7 +42,7 @@ pub(crate) fn millis(at: Instant) -> u64 {
 #[derive(Debug)]
 pub(super) struct FencingMonitor {
     env: Env,
-    shared: Arc<SharedState>,
+    channels: Arc<FencingInputs>,
     /// How long at-most-once tasks keep running after the last acknowledged heartbeat.
     timeout: Duration,
     heartbeat_file: PathBuf,
@@ -55,13 +55,13 @@ pub(super) struct FencingMonitor {
 impl FencingMonitor {
     /// Creates the monitor that detects a network partition from the leader. Also computes how long the at-most-once
     /// tasks that a previous agent process started may keep running without a new acknowledged heartbeat.
-    pub(super) fn new(env: Env, shared: Arc<SharedState>, settings: &AgentSettings) -> Self {
+    pub(super) fn new(env: Env, channels: Arc<FencingInputs>, settings: &AgentSettings) -> Self {
         let timeout = settings.timing.fence_timeout;
         let heartbeat_file = settings.run_dir.join(HEARTBEAT_FILE);
         let silence = time_since_last_ack(&env, settings);
         let now = env.clock.instant();
         let deadline = now.after(timeout.saturating_sub(silence));
-        let watch = Self { env, shared, timeout, heartbeat_file, deadline, persisted: None };
+        let watch = Self { env, channels, timeout, heartbeat_file, deadline, persisted: None };
         if deadline <= now {
             watch.fence();
         }
@@ -69,13 +69,13 @@ impl FencingMonitor {
     }
 
     fn fence(&self) {
-        let stops_tasks = !self.shared.volume_leases.borrow().is_suspended;
-        if stops_tasks && has_at_most_once_task(&self.shared.assignments.borrow()) {
+        let stops_tasks = !self.channels.fencing.volume_leases.borrow().is_suspended;
+        if stops_tasks && has_at_most_once_task(&self.channels.assignments.set.borrow()) {
             tracing::warn!(
                 "this node cannot reach any manager: stopping the at-most-once tasks that another node could replace"
             );
         }
-        self.shared.contact.send_modify(|known| {
+        self.channels.fencing.contact.send_modify(|known| {
             let fence_count = known.fence_count + u64::from(stops_tasks);
             *known = LeaderContact { is_connected: false, fence_count };
         });
@@ -84,8 +84,8 @@ impl FencingMonitor {
     /// Monitors the node's connectivity to the leader for as long as the agent runs, and signals at-most-once tasks to
     /// stop during a partition.
     pub(super) async fn run(mut self) {
-        let mut heard = self.shared.acked_heartbeat.subscribe();
-        let mut is_cut = self.shared.contact.borrow().fence_count > 0;
+        let mut heard = self.channels.fencing.acked_heartbeat.subscribe();
+        let mut is_cut = self.channels.fencing.contact.borrow().fence_count > 0;
         loop {
             let now = self.env.clock.instant();
             let sent = *heard.borrow_and_update();
@@ -94,7 +94,8 @@ impl FencingMonitor {
                 self.deadline = self.deadline.max(sent.after(self.timeout));
                 is_cut = false;
                 self.write(sent);
-                self.shared
+                self.channels
+                    .fencing
                     .contact
                     .send_if_modified(|it| !std::mem::replace(&mut it.is_connected, true));
             } else if !is_cut && now >= self.deadline {

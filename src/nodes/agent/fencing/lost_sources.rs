@@ -12,7 +12,7 @@ use swarm_env::Instant;
 use tokio::sync::watch;
 
 use crate::AgentHandle;
-use crate::shared_state::publish_if_changed;
+use crate::channels::publish_if_changed;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -11,8 +11,8 @@ use swarm_domain::node::Description;
 use swarm_domain::volume::lease::VolumeLease;
 
 use crate::AgentHandle;
+use crate::channels::ClusterLeaveProgress;
 use crate::fencing::status::DaemonStopProgress;
-use crate::shared_state::ClusterLeaveProgress;
 use crate::stop_order::TaskStopOrdering;
 
 /// The time for copying the last writes, beyond that which the writers may take to stop.
@@ -27,13 +27,13 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(3);
 impl AgentHandle {
     /// Prepares the at-most-once tasks to go on running without the daemon.
     pub async fn prepare_daemon_stop(&self) {
-        let mut progress = self.shared.daemon_stop.subscribe();
-        self.shared.daemon_stop.send_replace(DaemonStopProgress::Requested);
+        let mut progress = self.channels.fencing.daemon_stop.subscribe();
+        self.channels.fencing.daemon_stop.send_replace(DaemonStopProgress::Requested);
         let prepared =
             async { drop(progress.wait_for(|it| *it == DaemonStopProgress::Prepared).await) };
-        let config = self.lease_config(&self.shared.assignments.borrow(), &[].into());
-        let is_vital =
-            config.depends_on_leader() && !self.shared.volume_leases.borrow().is_suspended;
+        let config = self.lease_config(&self.channels.assignments.set.borrow(), &[].into());
+        let is_vital = config.depends_on_leader()
+            && !self.channels.fencing.volume_leases.borrow().is_suspended;
         let timeout = if is_vital { SUSPENSION_TIMEOUT } else { NOTICE_TIMEOUT };
         if self.deps.env.clock.timeout(timeout, prepared).await.is_err() && is_vital {
             tracing::warn!(
@@ -53,12 +53,12 @@ impl AgentHandle {
 
     /// Prepares the volumes with failover for a shutdown of the host.
     pub async fn hand_over_volumes(&self) {
-        if self.shared.assignments.borrow().volume_leases().all(|it| it.standby.is_none()) {
+        if self.channels.assignments.set.borrow().volume_leases().all(|it| it.standby.is_none()) {
             return;
         }
-        self.edit_volume_leases(|it| it.is_host_shutting_down = true);
+        self.channels.fencing.edit_volume_leases(|it| it.is_host_shutting_down = true);
         let limit = {
-            let set = self.shared.assignments.borrow();
+            let set = self.channels.assignments.set.borrow();
             if self.leases_with_standby(&set).next().is_none() {
                 return;
             }
@@ -80,28 +80,30 @@ impl AgentHandle {
     }
 
     async fn stop_writers_and_await_copies(&self) {
-        let shared = &self.shared;
+        let channels = &self.channels;
         // The managers must not learn of a writer's end before the shutdown, or they would assign its successor to this node.
         let is_reported =
             |it: &Option<Description>| it.as_ref().is_some_and(|it| !it.can_start_tasks());
-        drop(shared.description.subscribe().wait_for(is_reported).await);
-        drop(shared.connected.subscribe().wait_for(Option::is_some).await);
-        shared.leaving.send_replace(ClusterLeaveProgress::StoppingTasks);
-        let mut changes = shared.task_changes.subscribe();
+        drop(channels.reports.description.subscribe().wait_for(is_reported).await);
+        drop(channels.session.connected.subscribe().wait_for(Option::is_some).await);
+        channels.session.leaving.send_replace(ClusterLeaveProgress::StoppingTasks);
+        let mut changes = channels.tasks.changes.subscribe();
         let has_writers = || {
-            let set = shared.assignments.borrow().clone();
+            let set = channels.assignments.set.borrow().clone();
             let config = self.lease_config(&set, &[].into());
             let mut written = config.writers.values().flat_map(|it| &it.volumes);
             written.any(|it| config.held.contains_key(it))
         };
         while has_writers() && changes.changed().await.is_ok() {}
-        self.edit_volume_leases(|it| it.stopped_at = Some(self.deps.env.clock.now()));
-        let mut sets = shared.assignments.subscribe();
+        self.channels
+            .fencing
+            .edit_volume_leases(|it| it.stopped_at = Some(self.deps.env.clock.now()));
+        let mut sets = channels.assignments.set.subscribe();
         drop(sets.wait_for(|set| self.leases_with_standby(set).all(|it| it.has_last_writes)).await);
     }
 
     async fn await_lasting_disconnection(&self) {
-        let mut connected = self.shared.connected.subscribe();
+        let mut connected = self.channels.session.connected.subscribe();
         loop {
             drop(connected.wait_for(Option::is_none).await);
             let returned = async { drop(connected.wait_for(Option::is_some).await) };

@@ -6,8 +6,6 @@ use serde::{Deserialize, Serialize};
 use swarm_domain::volume::lease::{ExpiredLease, FencingMode, VolumeLeaseReport};
 use swarm_domain::{TaskId, Timestamp};
 
-use super::writer_stop::WriterStopMode;
-
 /// The node's connectivity to the leader, which decides whether at-most-once tasks may run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LeaderContact {
@@ -78,4 +76,12 @@ impl VolumeLeases {
             suspended_at: self.suspension_request,
         }
     }
+}
+
+/// How a writer must stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum WriterStopMode {
+    Graceful,
+    /// A process that waits for a dead disk does not end. With SIGKILL pending it never runs again, which counts as its end.
+    Kill,
 }

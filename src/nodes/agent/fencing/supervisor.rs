@@ -14,11 +14,11 @@ use tokio::sync::watch;
 use super::leader_timeout;
 use super::suspension::{Suspension, SuspensionNeed};
 use crate::AgentHandle;
+use crate::channels::ClusterLeaveProgress;
 use crate::fencing::status::{DaemonStopProgress, VolumeLeaseState};
 use crate::fencing::watchdog::{
     VolumeLeaseTable, WatchdogConfig, WatchdogRequest, WritePermit, renewal_record,
 };
-use crate::shared_state::ClusterLeaveProgress;
 
 /// How often the watchdog is told of the leader's last acknowledgement, while no deadline is near.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -83,19 +83,19 @@ impl WatchdogSupervisor {
     }
 
     pub(super) async fn run(mut self) {
-        let shared = Arc::clone(&self.agent.shared);
+        let channels = Arc::clone(&self.agent.channels);
         let clock = Arc::clone(&self.agent.deps.env.clock);
-        let mut sets = shared.assignments.subscribe();
-        let mut tasks = shared.task_changes.subscribe();
-        let mut contact = shared.contact.subscribe();
-        let mut managers = shared.managers.subscribe();
-        let mut leaving = shared.leaving.subscribe();
-        let mut commits = shared.committed_suspension.subscribe();
-        let mut stop = shared.daemon_stop.subscribe();
+        let mut sets = channels.assignments.set.subscribe();
+        let mut tasks = channels.tasks.changes.subscribe();
+        let mut contact = channels.fencing.contact.subscribe();
+        let mut managers = channels.session.managers.subscribe();
+        let mut leaving = channels.session.leaving.subscribe();
+        let mut commits = channels.fencing.committed_suspension.subscribe();
+        let mut stop = channels.fencing.daemon_stop.subscribe();
         loop {
             self.update().await;
             if *stop.borrow() == DaemonStopProgress::Requested && self.may_exit() {
-                shared.daemon_stop.send_replace(DaemonStopProgress::Prepared);
+                channels.fencing.daemon_stop.send_replace(DaemonStopProgress::Prepared);
                 return;
             }
             let has_writers = leader_timeout::has_at_most_once_task(&sets.borrow());
@@ -116,11 +116,11 @@ impl WatchdogSupervisor {
     }
 
     async fn update(&mut self) {
-        let set = Arc::clone(&self.agent.shared.assignments.borrow());
+        let set = Arc::clone(&self.agent.channels.assignments.set.borrow());
         let clock = Arc::clone(&self.agent.deps.env.clock);
         let mut config = self.agent.lease_config(&set, &self.lost_sources.borrow());
         self.observe_heartbeat();
-        let committed = *self.agent.shared.committed_suspension.borrow();
+        let committed = *self.agent.channels.fencing.committed_suspension.borrow();
         let before = self.suspension.active;
         self.suspension.advance(self.suspension_need(&config), committed, clock.now());
         if self.suspension.active != before {
@@ -143,7 +143,7 @@ impl WatchdogSupervisor {
 
     /// Each time is converted once, because the daemon's clock stands still while the host is suspended.
     fn observe_heartbeat(&mut self) {
-        let sent = *self.agent.shared.acked_heartbeat.borrow();
+        let sent = *self.agent.channels.fencing.acked_heartbeat.borrow();
         if std::mem::replace(&mut self.heartbeat, sent) != sent {
             let now = self.agent.deps.watchdog.now();
             let age = self.agent.deps.env.clock.instant().since(sent);
@@ -152,11 +152,12 @@ impl WatchdogSupervisor {
     }
 
     fn suspension_need(&self, config: &WatchdogConfig) -> SuspensionNeed {
-        let AgentHandle { shared, settings, deps, .. } = &self.agent;
-        let is_stopping = *shared.daemon_stop.borrow() != DaemonStopProgress::NotRequested;
+        let AgentHandle { channels, settings, deps, .. } = &self.agent;
+        let is_stopping =
+            *channels.fencing.daemon_stop.borrow() != DaemonStopProgress::NotRequested;
         let follows_leader = config.depends_on_leader();
         let is_only_manager =
-            matches!(shared.managers.borrow()[..], [(id, _)] if id == settings.node);
+            matches!(channels.session.managers.borrow()[..], [(id, _)] if id == settings.node);
         let is_heard = self.heartbeat > Instant::default()
             && deps.watchdog.now().since(self.acked_at) < settings.timing.volume_lease;
         if is_stopping && !config.is_empty() || follows_leader && is_only_manager {
@@ -172,7 +173,10 @@ impl WatchdogSupervisor {
         let link = Arc::clone(&self.agent.deps.watchdog);
         let is_needed = !config.is_empty();
         // The task runners must know of a promise before the source does.
-        self.agent.edit_volume_leases(|it| it.promised.extend(config.granted.keys().cloned()));
+        self.agent
+            .channels
+            .fencing
+            .edit_volume_leases(|it| it.promised.extend(config.granted.keys().cloned()));
         let response = if is_needed || self.is_running { self.call(&config).await } else { None };
         let clock = &self.agent.deps.env.clock;
         self.is_running = is_needed && response.is_some();
@@ -226,7 +230,8 @@ impl WatchdogSupervisor {
 
     fn publish(&self, set: &AssignmentSet) {
         let table = &self.table;
-        let is_leaving = *self.agent.shared.leaving.borrow() != ClusterLeaveProgress::NotLeaving;
+        let is_leaving =
+            *self.agent.channels.session.leaving.borrow() != ClusterLeaveProgress::NotLeaving;
         let least = if is_leaving { VolumeLeaseState::Released } else { VolumeLeaseState::Valid };
         let held = self.agent.fencing_modes(set).into_iter().map(|(volume, mode)| {
             let state = table.state_of(&volume).map(|it| it.max(least)).unwrap_or_default();
@@ -240,7 +245,7 @@ impl WatchdogSupervisor {
         let killed = table.writers.iter().filter(|(_, it)| {
             self.is_running && it.permit == WritePermit::Killed && it.has_process.is_some()
         });
-        self.agent.edit_volume_leases(|it| {
+        self.agent.channels.fencing.edit_volume_leases(|it| {
             it.held = held.collect_map();
             it.promised = table.promised(self.agent.deps.watchdog.now());
             it.expired.clone_from(&table.expired);
@@ -279,11 +284,11 @@ fn write_suspension(agent: &AgentHandle, active: Option<Timestamp>) {
 
 /// Returns a table in which the leases of paused tasks have expired.
 fn table_from_journal(agent: &AgentHandle) -> VolumeLeaseTable {
-    let set = Arc::clone(&agent.shared.assignments.borrow());
+    let set = Arc::clone(&agent.channels.assignments.set.borrow());
     let recorded = renewal_record::read(&renewal_record::path(&agent.settings.data_dir));
     let mut table = VolumeLeaseTable::after_renewal(recorded);
     for (task, writer) in agent.lease_config(&set, &BTreeSet::new()).writers {
-        let reason = agent.shared.status(task).and_then(|it| it.pause_reason());
+        let reason = agent.channels.tasks.status(task).and_then(|it| it.pause_reason());
         if reason == Some(PauseReason::LeaseExpired) {
             writer.volumes.iter().for_each(|volume| table.assume_expiry(volume));
         }

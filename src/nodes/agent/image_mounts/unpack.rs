@@ -19,8 +19,8 @@ use swarm_domain::volume::image_mount::{
 use swarm_runtime::RootUserMapping;
 use swarm_wire::node::{VolumeFile, VolumeFileKind};
 
-use crate::volume::disk_space::check_free_space;
-use crate::volume::tar_reader::TarReader;
+use swarm_volumes::disk_space::check_free_space;
+use swarm_volumes::tar_reader::TarReader;
 
 /// The maximum size of the headers of one entry in bytes, which the reader keeps in memory.
 const MAX_HEADER_BYTES: u64 = 64 << 10;

@@ -18,14 +18,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the node's socket, if a task with this spec gets it in place of the engine's.
 pub(super) fn node_socket(context: &TaskRunnerContext, spec: &ServiceSpec) -> Option<PathBuf> {
-    let is_set = context.shared.assignments.borrow().peer(context.node)?.mounts_node_socket;
+    let is_set = context.channels.assignments.set.borrow().peer(context.node)?.mounts_node_socket;
     (is_set && spec.accepts_node_socket()).then(|| context.node_socket.clone())
 }
 
 /// Waits until this node knows what a mount of the engine's socket gets. A new node's first task may arrive earlier.
 pub(super) async fn await_socket_setting(context: &TaskRunnerContext, spec: &ServiceSpec) {
     if spec.accepts_node_socket() {
-        let mut sets = context.shared.assignments.subscribe();
+        let mut sets = context.channels.assignments.set.subscribe();
         let known = sets.wait_for(|set| AssignmentSet::peer(set, context.node).is_some());
         drop(context.env.clock.timeout(SOCKET_TIMEOUT, known).await);
     }

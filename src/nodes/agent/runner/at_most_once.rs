@@ -42,7 +42,7 @@ impl TaskRunner {
 
     /// Completes when this task must stop because its node has been partitioned from the leader for too long.
     pub(super) async fn wait_for_fencing(&self, wanted: &TaskAssignment) {
-        let mut contact = self.context.shared.contact.subscribe();
+        let mut contact = self.context.channels.fencing.contact.subscribe();
         let follows_leader = wanted.fencing() == Some(FencingMode::Leader);
         let is_later =
             |it: &LeaderContact| follows_leader && it.fence_count > self.fencing.count_at_start;
@@ -57,7 +57,7 @@ impl TaskRunner {
         &self,
         wanted: &TaskAssignment,
     ) -> impl Future<Output = ()> + use<> {
-        let mut leases = self.context.shared.volume_leases.subscribe();
+        let mut leases = self.context.channels.fencing.volume_leases.subscribe();
         let is_exempt = wanted.fencing().is_none_or(|it| it == FencingMode::NoSuccessor);
         let task = self.task;
         async move { drop(leases.wait_for(|it| is_exempt || it.watched.contains(&task)).await) }

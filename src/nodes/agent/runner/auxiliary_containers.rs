@@ -58,7 +58,7 @@ impl TaskRunner {
     pub(super) fn publish_auxiliaries(&self, found: &Container) {
         let auxiliaries = found.auxiliaries.iter().filter(|it| it.name != PAUSE_CONTAINER);
         let ids = auxiliaries.map(|it| it.id.clone()).collect();
-        self.context.shared.set_auxiliary_containers(self.task, ids);
+        self.context.channels.tasks.set_auxiliary_containers(self.task, ids);
     }
 
     /// Restarts a sidecar that has exited, with exponential backoff.

@@ -24,7 +24,7 @@ impl TaskRunner {
         if !has_ended || self.container.is_some() || self.status.state != TaskState::Running {
             return;
         }
-        let mut descriptions = self.context.shared.description.subscribe();
+        let mut descriptions = self.context.channels.reports.description.subscribe();
         let is_fit =
             |it: &Option<Description>| it.as_ref().is_some_and(Description::can_start_tasks);
         drop(self.context.env.clock.timeout(BOOT_TIMEOUT, descriptions.wait_for(is_fit)).await);

@@ -13,7 +13,8 @@ impl TaskRunner {
     /// whether the task should still run.
     pub(super) async fn wait_for_cluster_volumes(&mut self, task: &Task) -> bool {
         let context = Arc::clone(&self.context);
-        let (mut reports, mut wanted) = (context.shared.csi.subscribe(), self.wanted.clone());
+        let (mut reports, mut wanted) =
+            (context.channels.reports.csi.subscribe(), self.wanted.clone());
         loop {
             let missing = {
                 let mounted = &reports.borrow_and_update().mounted;

@@ -18,7 +18,7 @@ pub(super) enum NetworkInterfaceState {
 
 impl TaskRunner {
     pub(super) fn current_network_interface(&self) -> NetworkInterfaceState {
-        match self.context.shared.disconnected_tasks.borrow().contains(&self.task) {
+        match self.context.channels.network.disconnected_tasks.borrow().contains(&self.task) {
             true => NetworkInterfaceState::Removed,
             false => NetworkInterfaceState::Present,
         }

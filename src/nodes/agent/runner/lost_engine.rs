@@ -44,7 +44,7 @@ impl TaskRunner {
         let container = self.status.container.clone().filter(|_| runs);
         async move {
             let Some(container) = container else { return std::future::pending().await };
-            let mut descriptions = context.shared.description.subscribe();
+            let mut descriptions = context.channels.reports.description.subscribe();
             loop {
                 drop(descriptions.wait_for(|it| engine_error(it.as_ref()).is_some()).await);
                 context.env.clock.sleep(PROCESS_POLL_INTERVAL).await;

@@ -129,7 +129,7 @@ impl TaskRunner {
 
     /// Removes the task from load balancing, on this node and on others, before the task is stopped.
     pub(super) async fn stop_serving(&mut self, reason: &str) {
-        self.context.shared.set_local(self.task, Some(false));
+        self.context.channels.tasks.set_local(self.task, Some(false));
         self.report_error(reason.to_owned()).await;
     }
 
@@ -191,7 +191,7 @@ impl TaskRunner {
         inputs: &TaskRunnerInputs,
         networks: Vec<DesiredBridgeNetwork>,
     ) -> ContainerCreationInput {
-        let description = self.context.shared.description.borrow().clone();
+        let description = self.context.channels.reports.description.borrow().clone();
         let description =
             description.unwrap_or_else(|| crate::describe::machine(&self.context.env));
         ContainerCreationInput {
@@ -254,7 +254,7 @@ impl TaskRunner {
             Ok(id) => {
                 self.failpoint(Failpoint::AgentAfterCreate).await;
                 if !plan.task.volumes.is_empty() {
-                    context.shared.volume_checks.send_modify(|count| *count += 1);
+                    context.channels.volumes.checks.send_modify(|count| *count += 1);
                 }
                 let has_others = inputs.spec.task_template.has_pause_container();
                 self.seen = match has_others {
@@ -303,14 +303,14 @@ impl TaskRunner {
             watched.await;
             if let Some(plan) = &plan {
                 let container = other.as_ref().map_or("", |(_, name)| name);
-                crate::volume::serial::check_task(
+                swarm_volumes::serial::check_task(
                     &*context.runtime,
-                    &context.shared,
+                    &context.channels.fencing.volume_faults,
                     &context.scope,
                     &plan.task,
                 )
                 .await?;
-                crate::volume::lineage::record(&*context.runtime, &context.scope, &plan.task).await;
+                swarm_volumes::lineage::record(&*context.runtime, &context.scope, &plan.task).await;
                 mount_subpaths(&context, plan, container).await?;
                 mount_images(&context, plan, container).await?;
             }
@@ -340,7 +340,7 @@ impl TaskRunner {
         };
         match started {
             Ok(()) => {
-                context.shared.container_started();
+                context.channels.tasks.container_started();
                 self.failpoint(Failpoint::AgentAfterStart).await;
                 self.seen = ObservedContainer::Unknown;
                 self.reset_retries();
@@ -376,11 +376,11 @@ impl TaskRunner {
 
     /// Before a task is stopped, waits for the other stopping tasks on this node that depend on it to stop first.
     async fn wait_for_dependents(&self) {
-        let shared = &self.context.shared;
-        let set = Arc::clone(&shared.assignments.borrow());
+        let channels = &self.context.channels;
+        let set = Arc::clone(&channels.assignments.set.borrow());
         let order = TaskStopOrdering::of(&set, |task| task.desired > TaskState::Running);
-        let runs = |task| shared.status(task).is_some_and(|it| !it.state.is_terminal());
-        let mut moves = shared.task_changes.subscribe();
+        let runs = |task| channels.tasks.status(task).is_some_and(|it| !it.state.is_terminal());
+        let mut moves = channels.tasks.changes.subscribe();
         let ended = async {
             while order.dependents(self.task).any(runs) && moves.changed().await.is_ok() {}
         };

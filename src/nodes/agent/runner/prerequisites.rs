@@ -12,7 +12,8 @@ const UNUSABLE_NETWORK_TIMEOUT: Duration = Duration::from_secs(20);
 impl TaskRunner {
     pub(super) async fn wait_for(&mut self, blocker: MissingContainerPrerequisite) {
         let context = Arc::clone(&self.context);
-        let (clock, mut networks) = (&context.env.clock, context.shared.networks.subscribe());
+        let (clock, mut networks) =
+            (&context.env.clock, context.channels.network.status.subscribe());
         let is_network = blocker == MissingContainerPrerequisite::Network;
         let refusal = self.network_refusal().filter(|_| is_network);
         let problem = networks.borrow().not_ready_reason().to_owned();
@@ -41,7 +42,8 @@ impl TaskRunner {
 
     /// Returns why the engine refuses one of the task's networks, if it does.
     fn network_refusal(&self) -> Option<String> {
-        let (wanted, networks) = (self.wanted.borrow(), self.context.shared.networks.borrow());
+        let (wanted, networks) =
+            (self.wanted.borrow(), self.context.channels.network.status.borrow());
         let unusable =
             wanted.inputs.as_ref()?.networks().find_map(|id| networks.unusable.get(&id))?;
         Some(format!("network {}: {}", unusable.name, unusable.reason))

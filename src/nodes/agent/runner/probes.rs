@@ -143,6 +143,6 @@ impl TaskRunner {
         };
         let goes = wanted.goal <= DesiredTaskState::Run && !wanted.is_paused;
         let serving = goes && self.status.serves() && well;
-        self.context.shared.set_local(self.task, Some(serving));
+        self.context.channels.tasks.set_local(self.task, Some(serving));
     }
 }

@@ -76,7 +76,7 @@ impl TaskRunner {
         self.status = status.clone();
         let (task, state, error) = (self.task, status.state, &status.error);
         tracing::info!(task.id = %task, %state, error, "task changed state");
-        self.context.shared.report(task, status).await;
+        self.context.channels.tasks.report(task, status).await;
     }
 
     /// Reports the task's terminal state to the managers.

@@ -27,7 +27,7 @@ impl TaskRunner {
 
     pub(super) async fn set_paused(&mut self, motion: PauseState) {
         let id = self.container.as_ref().map_or("", |it| &it.id);
-        let lock = self.context.shared.container_pauses.lock_of(id);
+        let lock = self.context.channels.volumes.pauses.lock_of(id);
         let locked = self.context.env.clock.timeout(PAUSE_LOCK_TIMEOUT, lock.lock()).await;
         let Ok(_lock) = locked else { return };
         let done = {

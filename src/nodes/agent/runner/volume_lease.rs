@@ -12,7 +12,8 @@ use swarm_runtime::{Error, FenceAction, PauseState};
 
 use super::TaskRunner;
 use crate::fencing::status::VolumeLeaseState;
-use crate::fencing::writer_stop::{STOPPED_FOR_FAILOVER, WriterStopMode};
+use crate::fencing::status::WriterStopMode;
+use crate::fencing::writer_stop::STOPPED_FOR_FAILOVER;
 use crate::step::{DesiredTaskState, ObservedContainer};
 use crate::task_assignment::TaskAssignment;
 
@@ -114,7 +115,8 @@ impl TaskRunner {
 
     /// Reports the end of a task as soon as it cannot run any more. The engine may never confirm that.
     async fn end_without_engine(&mut self) -> bool {
-        let (task, mut leases) = (self.task, self.context.shared.volume_leases.subscribe());
+        let (task, mut leases) =
+            (self.task, self.context.channels.fencing.volume_leases.subscribe());
         let has_ended = !self.has_started()
             || tokio::select! {
                 biased;

@@ -10,15 +10,15 @@ use swarm_runtime::{ContainerCreationInput, EngineVolume, Error};
 use super::slow_operations::SLOW_THRESHOLD;
 use super::{TaskRunner, TaskRunnerContext};
 use crate::step::DesiredTaskState;
-use crate::volume::marker::unusable_volume;
 use crate::{host_paths, subpaths};
+use swarm_volumes::marker::unusable_volume;
 
 impl TaskRunner {
     /// Waits while a volume of the task is missing on this node or is an outdated copy. Returns whether the task should
     /// still run and its volumes are usable.
     pub(super) async fn wait_for_volumes(&mut self, plan: &ContainerCreationInput) -> bool {
         let context = Arc::clone(&self.context);
-        let mut copies = context.shared.volume_changes.subscribe();
+        let mut copies = context.channels.volumes.changes.subscribe();
         let mut wanted = self.wanted.clone();
         loop {
             copies.borrow_and_update();
@@ -31,7 +31,7 @@ impl TaskRunner {
                 }
             };
             // The next volume list reports the missing volume to the managers.
-            context.shared.volume_checks.send_modify(|count| *count += 1);
+            context.channels.volumes.checks.send_modify(|count| *count += 1);
             self.report_error(reason).await;
             tokio::select! {
                 biased;

@@ -34,10 +34,10 @@ impl ManagerSession<'_> {
         &mut self,
         diff: types::AssignmentDiff,
     ) -> Result<(), SessionEndReason> {
-        let shared = &self.connector.shared;
+        let channels = &self.connector.channels;
         let diff = std::mem::take(&mut self.known_shards).complete(diff)?;
         let complete = diff.from.is_none();
-        let known = Arc::clone(&shared.assignments.borrow());
+        let known = Arc::clone(&channels.assignments.set.borrow());
         let (next, news) = if complete {
             // A complete set replaces all known assignments but keeps the known position, so that
             // an older set is refused.
@@ -50,23 +50,26 @@ impl ManagerSession<'_> {
             let next = AssignmentSet::clone(&known).after(diff.clone())?;
             if !next.endpoints.differences(&known.endpoints).is_empty() {
                 let (endpoints, known) = (next.endpoints.clone(), AssignmentSet::clone(&known));
-                shared.publish_assignments(Arc::new(AssignmentSet { endpoints, ..known }));
+                channels.assignments.publish(Arc::new(AssignmentSet { endpoints, ..known }));
             }
             (next, diff)
         };
         if !news.is_empty() || news.to != known.position {
             if !self.write(JournalEntry::Diff(news)).await {
                 // The next session compares with what is in the journal.
-                self.connector.shared.publish_assignments(known);
+                self.connector.channels.assignments.publish(known);
                 return Ok(());
             }
             let Env { faults, clock, .. } = &self.connector.env;
             faults.hit_async(Failpoint::AgentAfterLedger, &**clock).await;
-            shared.publish_assignments(Arc::new(next));
+            channels.assignments.publish(Arc::new(next));
         }
         if complete {
-            shared.confirmed.send_if_modified(|known| !std::mem::replace(known, true));
-            shared.are_certificates_pending.send_if_modified(std::mem::take);
+            channels
+                .assignments
+                .confirmed
+                .send_if_modified(|known| !std::mem::replace(known, true));
+            channels.assignments.are_certificates_pending.send_if_modified(std::mem::take);
         }
         Ok(())
     }

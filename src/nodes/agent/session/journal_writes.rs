@@ -16,10 +16,10 @@ impl ManagerSession<'_> {
     /// Returns whether the entry is on disk. Heartbeats continue meanwhile, so that a slow flush evicts no task.
     pub(super) async fn write(&mut self, entry: JournalEntry) -> bool {
         let connector = self.connector;
-        let (shared, clock) = (&connector.shared, &connector.env.clock);
-        let mut write = std::pin::pin!(shared.write(entry));
+        let (channels, clock) = (&connector.channels, &connector.env.clock);
+        let mut write = std::pin::pin!(channels.tasks.write(entry));
         let began = clock.instant();
-        let has_fault = shared.volume_faults.borrow().broken_disk().is_some();
+        let has_fault = channels.fencing.volume_faults.borrow().broken_disk().is_some();
         let timeout = if has_fault { FLUSH_TIMEOUT_AFTER_FAULT } else { FLUSH_TIMEOUT };
         let mut is_linked = true;
         let written = loop {
@@ -31,12 +31,12 @@ impl ManagerSession<'_> {
                 biased;
                 written = &mut write => break written,
                 () = clock.sleep(began.after(timeout).since(now)) => {
-                    shared.is_disk_hanging.send_replace(true);
+                    channels.fencing.is_disk_hanging.send_replace(true);
                     break write.await;
                 }
                 () = clock.sleep(self.next_heartbeat.since(now)), if is_linked => match self.heartbeat().await {
                     Ok(()) if is_slow && self.sent == self.committed => {
-                        self.report(shared, &mut shared.description.subscribe()).await
+                        self.report(channels, &mut channels.reports.description.subscribe()).await
                     }
                     sent => sent,
                 },
@@ -47,7 +47,7 @@ impl ManagerSession<'_> {
             };
             is_linked = outcome.is_ok();
         };
-        shared.is_disk_hanging.send_replace(false);
+        channels.fencing.is_disk_hanging.send_replace(false);
         self.has_missed_assignments |= written.is_err() || !is_linked;
         written.is_ok()
     }

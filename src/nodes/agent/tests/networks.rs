@@ -249,7 +249,9 @@ async fn endpoints_reach_the_journal_after_a_failed_write() {
     manager.assign(before).await;
     manager.assign(next.clone()).await;
     world
-        .until("the write has failed", || !life.agent.shared.journal_error.borrow().is_empty())
+        .until("the write has failed", || {
+            !life.agent.channels.tasks.journal_error.borrow().is_empty()
+        })
         .await;
     std::fs::remove_dir(&in_the_way).unwrap();
     manager.left(&world.env).await;
