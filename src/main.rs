@@ -21,7 +21,7 @@ fn main() -> ExitCode {
         Ok(ProgramMode::LeaseWatchdog([socket, record])) => {
             swarm_node::run_lease_watchdog(socket.as_ref(), record.as_ref())
         }
-        Ok(ProgramMode::PortCheck) => swarm_overlay::port_check::run(),
+        Ok(ProgramMode::PortCheck) => swarm_overlay::checks::port_check::run(),
         Ok(ProgramMode::Relay(socket)) => swarm_node::relay(&socket),
         Ok(ProgramMode::Verify(verify)) => {
             let verified = verify

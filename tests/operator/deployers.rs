@@ -13,10 +13,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use swarm_app::dashboard_route::set_host;
+use swarm_app::networks::rules;
+use swarm_app::routes::dashboard_route::set_host;
 use swarm_app::secrets_and_configs::{self, SecretOrConfigRemovalMode, SecretOrConfigRequest};
+use swarm_app::services::scaling;
 use swarm_app::services::{self, PullCredentials, ServiceUpdate};
-use swarm_app::{Caller, ChangeOrigin, Error, RequestStateSnapshot, network_rules, scaling};
+use swarm_app::{Caller, ChangeOrigin, Error, RequestStateSnapshot};
 use swarm_domain::access::{AccessRole, Account, RoleGrant, STACK};
 use swarm_domain::labels::{BALANCE, ROUTE_RAW_PATH, TRAFFIC_HTTP, TRAFFIC_SPLIT};
 use swarm_domain::network::rule::{NetworkRule, ProtectedDestinations, RulePeer};
@@ -114,7 +116,7 @@ impl<'a> Deployer<'a> {
         self.put(db).await.unwrap();
         let rule = format!("allow {stack}_web --to {stack}_db").parse().unwrap();
         let app = self.operator.cluster.app();
-        network_rules::add(&app, &self.by, &format!("{stack}_db"), rule).await.unwrap();
+        rules::add(&app, &self.by, &format!("{stack}_db"), rule).await.unwrap();
     }
 
     /// Makes a random request that mostly names the other stack somewhere, and returns it with its result.
@@ -139,8 +141,8 @@ impl<'a> Deployer<'a> {
                 let Ok(rule) = text.parse::<NetworkRule>() else { return (text, false) };
                 let owner = rule.owning_service().to_owned();
                 match random.below(2) {
-                    0 => (text, network_rules::add(app, by, &owner, rule).await),
-                    _ => (format!("rm {text}"), network_rules::remove(app, by, &owner, rule).await),
+                    0 => (text, rules::add(app, by, &owner, rule).await),
+                    _ => (format!("rm {text}"), rules::remove(app, by, &owner, rule).await),
                 }
             }
             _ => {

@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde_json::json;
-use swarm_app::git_sources::job::{GitDeployJob, GitDeployOutcome, GitJobRunner, GitRemote};
-use swarm_app::git_sources::{self, GitCheckKind, webhook};
+use swarm_app::stacks::git_sources::job::{
+    GitDeployJob, GitDeployOutcome, GitJobRunner, GitRemote,
+};
+use swarm_app::stacks::git_sources::{self, GitCheckKind, webhook};
 use swarm_app::{ChangeOrigin, Error};
 use swarm_domain::git_source::{GitCommit, GitPauseReason};
 use swarm_env::Env;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swarm_app::one_off::{self, OneOffRequest};
+use swarm_app::services::one_off::{self, OneOffRequest};
 use swarm_app::{ChangeOrigin, Error};
 use swarm_domain::service::one_off::OneOffCommand;
 

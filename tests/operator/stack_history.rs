@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swarm_app::stack_history::{self, NewDeploy};
+use swarm_app::stacks::stack_history::{self, NewDeploy};
 use swarm_app::{ChangeOrigin, Error, services};
 use swarm_client::reply::ApiService;
 use swarm_client::stack::plan::{DeployedStackState, PlanAction};

@@ -54,12 +54,12 @@ points! {
     RaftVote = "raft.vote",
     /// Raft log records are written; the disk sync that makes them durable has not begun.
     RaftBeforeBarrier = "raft.before_barrier",
-    /// The Raft log is durable; the separately stored index of the last durable entry (`raft/floor`) is not updated yet.
+    /// The Raft log is durable; the separately stored index of the last durable entry (`raft/log/floor`) is not updated yet.
     RaftBeforeFloor = "raft.before_floor",
-    /// The separately stored index of the last durable entry (`raft/floor`) covers the new entries; they are not
+    /// The separately stored index of the last durable entry (`raft/log/floor`) covers the new entries; they are not
     /// acknowledged yet.
     RaftAfterFloor = "raft.after_floor",
-    /// The separately stored index of the last durable entry (`raft/floor`) is lowered; the Raft log is not truncated
+    /// The separately stored index of the last durable entry (`raft/log/floor`) is lowered; the Raft log is not truncated
     /// yet.
     RaftTruncate = "raft.truncate",
     /// The index up to which the Raft log is purged is saved on disk; the purged entries are not deleted yet.

@@ -112,7 +112,7 @@ pub struct Metrics {
     /// The time to write entries to the Raft log, without the disk sync that makes them durable.
     pub raft_append: Histogram,
     /// Time to make the Raft log durable: syncing the log, and storing its last entry and vote in a separate file
-    /// (`raft/floor`).
+    /// (`raft/log/floor`).
     pub raft_sync: Histogram,
     /// Time from the proposal of an entry to its outcome, on the leader.
     pub raft_commit: Histogram,

@@ -5,7 +5,7 @@
 //! trusts this root alone. The given managers are tried in turn.
 //!
 //! The token comes with a certificate request. The manager signs it and records the node (`ca/issue`). A new manager is a
-//! Raft learner until it has caught up (`planner/membership`).
+//! Raft learner until it has caught up (`planner/nodes/membership`).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

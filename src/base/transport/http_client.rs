@@ -36,7 +36,7 @@ pub(super) const SYSTEM_ROOT_FILES: [&str; 4] = [
 
 /// The root certificates against which a server's certificate is verified.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum TrustedRoots<'a> {
+pub enum TrustedRoots<'a> {
     /// The certificates in the first readable one of these files.
     Files(&'a [&'a str]),
     /// The certificates in this PEM text, which a user has configured for one server.
@@ -45,7 +45,7 @@ pub(super) enum TrustedRoots<'a> {
 
 impl TrustedRoots<'_> {
     /// The root certificates of the machine's distribution.
-    pub(super) const SYSTEM: Self = Self::Files(&SYSTEM_ROOT_FILES);
+    pub const SYSTEM: Self = Self::Files(&SYSTEM_ROOT_FILES);
 
     /// Returns the roots for the forward proxy, to which the bundle of a server does not apply.
     const fn for_proxy(self) -> Self {
@@ -98,7 +98,7 @@ pub async fn send_request(env: &Env, request: Request<Bytes>) -> Result<HttpResp
 }
 
 /// Sends a request, and verifies the server's certificate against `roots`.
-pub(super) async fn send_with_roots(
+pub async fn send_with_roots(
     env: &Env,
     request: Request<Bytes>,
     roots: TrustedRoots<'_>,

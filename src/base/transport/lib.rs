@@ -7,7 +7,6 @@
 
 mod accept;
 mod acme;
-mod alerts;
 mod authorization;
 mod blob_frames;
 mod channels;
@@ -35,7 +34,6 @@ mod tests;
 
 pub use accept::{ConnectionLimits, PING_INTERVAL, ServerConfig, serve};
 pub use acme::{acme_account, acme_identifier, acme_open_order};
-pub use alerts::{DeliveryError, DeliveryErrorKind, attempt_delivery, deliver_alert};
 pub use authorization::{
     AuthenticatedPeer, ClusterMembershipLookup, MembershipStatus, PeerIdentity, peer,
 };
@@ -48,7 +46,8 @@ pub use enroll::{
 };
 pub use grpc_link::GrpcManagerLink;
 pub use http_client::{
-    HttpResponse, fetch_from_admission_webhook, fetch_from_identity_provider, send_request,
+    HttpResponse, TrustedRoots, fetch_from_admission_webhook, fetch_from_identity_provider,
+    send_request, send_with_roots,
 };
 pub use link::{AgentSessionStreams, LinkError, ManagerLink};
 pub use remote_api::{RemoteApiConnection, serve_clients};

@@ -6,9 +6,10 @@ use swarm_domain::cluster::{AddressPool, CertificateAuthority, RootRotation, Tru
 use swarm_domain::node::outage::ReplacementHold;
 use swarm_domain::node::{ManagerStatus, Membership, NodeStatus, Reachability, Role};
 use swarm_domain::secret::Sensitive;
+use swarm_domain::text::from_json;
 use swarm_domain::{
     Autolock, Cluster, ClusterId, Format, NetworkId, Node, NodeId, RaftId, Revision, Timestamp,
-    UnlockKey, from_json,
+    UnlockKey,
 };
 
 use super::parts::{

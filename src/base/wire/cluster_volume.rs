@@ -1,8 +1,9 @@
 //! Converts cluster volumes, and their assignments to tasks, to and from messages.
 
+use swarm_domain::ClusterVolumeId;
 use swarm_domain::cluster_volume::mount::AssignedClusterVolume;
 use swarm_domain::cluster_volume::{AttachmentGeneration, ClusterVolume};
-use swarm_domain::{ClusterVolumeId, from_json};
+use swarm_domain::text::from_json;
 
 use super::parts::{encode_json, id, in_field, meta};
 use super::{DecodeError, types};

@@ -14,9 +14,9 @@ use swarm_domain::service::scaling_schedule::ScalingSchedule;
 use swarm_domain::service::slot_command::{ReplicaCommandKind, ReplicaStopStartCommand};
 use swarm_domain::service::versions::ServiceVersionHealth;
 use swarm_domain::service::{JobRun, UpdateState, UpdateStatus};
+use swarm_domain::text::from_json;
 use swarm_domain::{
     Config, ConfigId, Nanos, NodeId, Secret, SecretId, Service, ServiceId, SpecVersion, Timestamp,
-    from_json,
 };
 
 use super::parts::{

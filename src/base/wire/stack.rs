@@ -7,7 +7,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swarm_domain::stack::variables::{StoredVariables, UnconfirmedVariables};
 use swarm_domain::stack::{Stack, StackContent};
-use swarm_domain::{StackContentId, StackId, from_json};
+use swarm_domain::text::from_json;
+use swarm_domain::{StackContentId, StackId};
 
 use super::parts::{encode_json, id, in_field, json, meta};
 use super::{DecodeError, types};

@@ -1,6 +1,8 @@
 //! `swarm user`, `token`, `provider`, `grant`, `revoke` and `can`: authentication and role-based access control (RBAC)
 //! for the remote API.
 
+pub(crate) mod admission;
+pub(crate) mod audit;
 mod bundle;
 mod can;
 mod list;

@@ -4,8 +4,9 @@ use std::io;
 
 use super::command_context::OutputStreams;
 use super::container::RemoteExitStatus;
-use super::usage_error::is_usage_error;
-use super::{stack, status};
+use super::monitoring::status;
+use super::parsing::usage_error::is_usage_error;
+use super::stack;
 
 /// Returns the exit status for the outcome of a client command, after printing its error if it has not done so itself.
 pub(super) fn of_command(outcome: anyhow::Result<()>, out: OutputStreams) -> u8 {

@@ -1,5 +1,7 @@
 //! `swarm image`: lists and prunes the images on all nodes.
 
+mod cluster_images;
+pub(crate) mod login;
 mod push;
 
 use anyhow::bail;
@@ -7,10 +9,10 @@ use clap::{Args, Subcommand};
 use swarm_api_types::images::{ImageList, ListedImage, RemoveImageRequest, UnreachableNode};
 
 use super::command_context::CommandContext;
+use super::os;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units::{human_size, short_id};
-use super::{cluster_images, os};
 
 /// The subcommands of `swarm image`, which list and prune the images on all nodes.
 #[derive(Clone, Debug, Subcommand)]

@@ -8,48 +8,31 @@
 //! code. Exit codes: 0 success, 1 failure, 2 usage error.
 
 mod access;
-mod admission;
-mod alert;
-mod audit;
-mod cluster_images;
-mod complete;
 mod container;
 mod context;
 mod dashboard;
-mod describe;
-mod drain;
-mod events;
 mod exit_status;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixtures;
-mod flag_syntax;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
 mod hosts;
 mod image;
-mod info;
 mod inspect;
-mod login;
+mod monitoring;
 mod network;
 mod node;
-mod port_forward;
-mod rebalance;
+mod parsing;
 mod route;
 mod secrets_and_configs;
 mod service;
 mod stack;
-mod status;
 mod swarm;
 mod system;
-mod task_inspect;
-mod tasks;
+mod task;
 #[cfg(test)]
 mod tests;
 mod text;
-mod tips;
-mod top;
-mod usage;
-mod usage_error;
 mod volume;
 
 use std::ffi::OsString;
@@ -58,14 +41,18 @@ use anyhow::{Context, bail};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use monitoring::{events, info, status, top, usage};
+use parsing::{complete, tips};
 
-use access::{CheckPermissionArgs, GrantArgs, IdentityProviderCommand, TokenCommand, UserCommand};
-use alert::AlertCommand;
-use audit::AuditArgs;
+use access::audit::AuditArgs;
+use access::{
+    CheckPermissionArgs, GrantArgs, IdentityProviderCommand, TokenCommand, UserCommand, admission,
+};
 use container::ContainerCommand;
 use context::ContextCommand;
-use describe::CompletionOrManPagesCommand;
 pub use exit_status::{report, report_error};
+use monitoring::alert::AlertCommand;
+use parsing::describe::CompletionOrManPagesCommand;
 use swarm_client::address::Address;
 use swarm_client::context::{ContextStore, DaemonSelection};
 use swarm_client::engine_api::secrets_and_configs::SecretOrConfigKind;
@@ -77,17 +64,17 @@ use swarm_domain::text::shell;
 use swarm_values::UsageError;
 
 use crate::secrets_and_configs::SecretOrConfigCommand;
-use flag_syntax::with_docker_flag_syntax;
-use image::ImageCommand;
+use image::{ImageCommand, login};
 use network::NetworkCommand;
-use node::NodeCommand;
-use port_forward::PortForwardArgs;
+use node::{NodeCommand, rebalance};
+use parsing::flag_syntax::with_docker_flag_syntax;
 use route::RouteCommand;
 use service::ServiceCommand;
 use stack::StackCommand;
 use swarm::recovery::{BackupCommand, VerifyBackupArgs};
 use system::SystemCommand;
-use task_inspect::TaskCommand;
+use task::port_forward::PortForwardArgs;
+use task::task_inspect::TaskCommand;
 use volume::VolumeCommand;
 
 /// The mode in which the program runs, as selected by its arguments.

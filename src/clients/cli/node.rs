@@ -2,7 +2,9 @@
 
 mod advertise;
 mod devices;
+pub(crate) mod drain;
 mod reachability;
+pub(crate) mod rebalance;
 mod role;
 
 use anyhow::bail;
@@ -14,11 +16,11 @@ use swarm_domain::node::{Availability, NodeSpec, Role};
 use swarm_template::capital;
 use swarm_values::env::pairs;
 
+use self::drain::DrainFlags;
 use super::command_context::CommandContext;
-use super::drain::DrainFlags;
 use super::hosts::{NodeAddArgs, parse_availability};
 use super::inspect::InspectResults;
-use super::tasks::{self, PsArgs};
+use super::task::tasks::{self, PsArgs};
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units;

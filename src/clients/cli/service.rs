@@ -27,9 +27,9 @@ pub(super) use logs::messages;
 pub(super) use list::list;
 
 use super::command_context::CommandContext;
-use super::tasks::PsArgs;
+use super::task::tasks::PsArgs;
 use super::text::list::ListArgs;
-use crate::top::ServiceStatsArgs;
+use crate::monitoring::top::ServiceStatsArgs;
 
 /// The subcommands of `swarm service`, which manage services and their tasks.
 #[derive(Clone, Debug, Subcommand)]

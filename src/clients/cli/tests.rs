@@ -5,7 +5,7 @@ mod output;
 use std::io;
 
 use super::exit_status::{error_message, is_closed_pipe};
-use super::usage_error::is_usage_error;
+use super::parsing::usage_error::is_usage_error;
 use super::*;
 
 fn words_of(text: &str) -> Vec<OsString> {

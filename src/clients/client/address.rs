@@ -4,9 +4,9 @@ use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use super::connection::ssh_endpoint::SshEndpoint;
+use super::connection::tls::{ManagerAddress, TlsEndpoint};
 use super::docker_config::{DockerConfig, TCP_SCHEME};
-use super::ssh_endpoint::SshEndpoint;
-use super::tls::{ManagerAddress, TlsEndpoint};
 use swarm_domain::text::shell;
 
 /// The default path of the daemon's socket.

@@ -2,7 +2,7 @@
 //!
 //! The rule is in `domain/service/supersession`.
 
-use swarm_api_types::stack_history::DeploySummary;
+use swarm_api_types::stacks::stack_history::DeploySummary;
 use swarm_domain::ServiceSpec;
 use swarm_domain::access::stack_of;
 use swarm_domain::service::supersession::{SpecChange, Supersession, VersionStatus};

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use http::{Response, StatusCode};
-use swarm_api_types::login::ROLE_HEADER;
+use swarm_api_types::accounts::login::ROLE_HEADER;
 use swarm_domain::access::AccessRole;
 
 /// The first role that the daemon has reported to a client. Clones share it.

@@ -10,9 +10,9 @@ pub(super) mod stacks;
 use std::path::Path;
 
 use super::address::Address;
+use super::connection::tls::TlsEndpoint;
 use super::context::{ContextStore, DaemonSelection};
 use super::docker_config::DockerConfig;
-use super::tls::TlsEndpoint;
 use super::{Client, Error};
 
 impl Client {

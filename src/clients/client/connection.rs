@@ -1,6 +1,11 @@
 //! The pool of connections to the daemon. Each request on a Unix socket opens a new connection; SSH and TLS connections
 //! are reused, because each costs a handshake.
 
+pub mod forward;
+pub mod ssh_endpoint;
+pub mod ssh_options;
+pub mod tls;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -23,10 +28,10 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _,
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Semaphore, oneshot};
 
+use self::ssh_endpoint::{LoginBannerFilter, SshEndpoint};
+use self::tls::TlsEndpoint;
 use super::address::{Address, SshTarget};
-use super::ssh_endpoint::{LoginBannerFilter, SshEndpoint};
-use super::tls::TlsEndpoint;
-use super::{os, ssh_options};
+use super::os;
 
 /// The maximum number of concurrent SSH logins. `sshd` rejects more than ten.
 const MAX_CONCURRENT_SSH_LOGINS: usize = 6;

@@ -16,7 +16,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::grpc::GrpcConnection;
 use crate::address::Address;
-use crate::{ApiPath, Client, REQUEST_TIMEOUT, os, tls};
+use crate::connection::tls;
+use crate::{ApiPath, Client, REQUEST_TIMEOUT, os};
 
 /// The name in the certificates of all managers of Docker Swarm.
 const MANAGER_NAME: &str = "swarm-manager";

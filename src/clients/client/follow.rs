@@ -1,7 +1,9 @@
 //! Waits for the managers' verdict on a change of a service (`health/verdict`).
 
+pub mod progress;
 mod release_0_8;
 mod snapshot;
+pub mod task_output;
 
 use std::time::Duration;
 
@@ -12,9 +14,9 @@ use self::release_0_8::ClientSideJudge;
 pub(crate) use self::release_0_8::OtherServicesState;
 pub use self::snapshot::ObservedServiceState;
 pub(crate) use self::snapshot::fetch_snapshot;
+use self::task_output::TaskOutput;
 use super::awaited_version::AwaitedVersion;
 use super::os::{self, MonotonicInstant};
-use super::task_output::TaskOutput;
 use super::{ApiPath, Client, reply};
 
 /// The interval at which a service's state is polled, as in Docker's client.

@@ -20,21 +20,15 @@ mod error;
 pub mod extensions;
 pub mod filters;
 pub mod follow;
-pub mod forward;
 pub mod image;
 mod legacy_texts;
 pub mod log_frames;
 pub mod observer;
 pub mod os;
-pub mod progress;
 pub mod push;
 pub mod reply;
 pub mod service_actions;
-pub mod ssh_endpoint;
-pub mod ssh_options;
 pub mod stack;
-pub mod task_output;
-pub mod tls;
 
 use std::time::Duration;
 
@@ -52,8 +46,8 @@ use swarm_api_types::errors::{ErrorCode, ErrorResponse};
 use address::Address;
 use api_path::ApiPath;
 use caller_role::CallerRole;
+use connection::tls::TlsEndpoint;
 use connection::{ConnectError, ConnectionPool, HttpConnection};
-use tls::TlsEndpoint;
 
 pub use calls::events::ClusterEvent;
 pub use calls::exec::CommandOutput;

@@ -8,7 +8,7 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde_json::{Map, Value, json};
-use swarm_app::instances;
+use swarm_app::services::instances;
 use swarm_domain::service::instance::InstanceHealth;
 use swarm_domain::{Service, TaskId, TaskState};
 

@@ -42,8 +42,8 @@ pub use node_control::{
     JoinTokens, LeaveMode, LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl,
     NodeControlError, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
 };
-pub use swarm_app::attachments::NetworkChange;
-pub use swarm_app::audit::NodeSocketClient;
+pub use swarm_app::access::audit::NodeSocketClient;
+pub use swarm_app::networks::attachments::NetworkChange;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

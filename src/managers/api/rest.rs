@@ -12,7 +12,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::json;
-use swarm_app::slots;
+use swarm_app::services::slots;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;

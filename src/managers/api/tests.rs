@@ -344,7 +344,7 @@ impl NodeControlWithHttp for MockControl {
         address: &'a str,
         payload: &'a AlertPayload,
     ) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(swarm_transport::deliver_alert(&self.env, address, payload))
+        Box::pin(swarm_controllers::deliver_alert(&self.env, address, payload))
     }
 
     fn request_admission_webhook<'a>(

@@ -16,7 +16,8 @@ use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
 use swarm_domain::{Cluster, Service, ServiceId, ServiceSpec};
 use swarm_state::{Change, Object, Precondition, State};
 
-use super::{App, ChangeOrigin, Error, RequestStateSnapshot, spec_resolution};
+use super::services::spec_resolution;
+use super::{App, ChangeOrigin, Error, RequestStateSnapshot};
 
 /// Returns the admission webhooks of the cluster, sorted by name.
 pub fn list(state: &State) -> &[AdmissionWebhook] {

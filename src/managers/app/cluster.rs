@@ -1,5 +1,8 @@
 //! Use cases for the cluster itself: this node's membership, the cluster settings, join tokens and the unlock key.
 
+pub mod backups;
+pub mod imported_ids;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +31,7 @@ pub async fn init(app: &App, mut request: InitRequest) -> Result<NodeId, Error> 
     request.spec.storage_classes.clear();
     request.spec.fencing_csi_plugins = None;
     check_data_path(request.data_path_port)?;
-    super::imported_ids::check_init(&request)?;
+    self::imported_ids::check_init(&request)?;
     let availability = request.availability;
     let overrides = request.force_new_cluster.then(|| (request.spec.clone(), availability));
     request.spec.validate().map_err(invalid_argument)?;
@@ -181,7 +184,7 @@ pub async fn update(
     replaced: &[RotatableCredential],
 ) -> Result<(), Error> {
     if spec.encrypt_networks == Some(true) {
-        super::encryption::check_nodes_can_encrypt(app).await?;
+        super::networks::encryption::check_nodes_can_encrypt(app).await?;
     }
     let read = app.read_to_change().await?;
     let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;

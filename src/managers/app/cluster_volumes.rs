@@ -18,7 +18,8 @@ use swarm_domain::{ClusterVolumeId, Meta, Node, Revision};
 use swarm_state::cluster_volumes::fencing::wait_for_removed_node;
 use swarm_state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
 
-use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, imported_ids, lookup};
+use super::cluster::imported_ids;
+use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, lookup};
 
 /// How long a request waits for a plugin to delete a volume or a snapshot.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);

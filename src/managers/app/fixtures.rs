@@ -19,11 +19,11 @@ use swarm_raft::Store;
 use tokio::io::DuplexStream;
 use tokio::sync::watch;
 
+use crate::access::logins::issuers::{OidcClient, TokenResponse};
 use crate::admission_webhooks::{
     AdmissionReview, AdmissionVerdict, AdmissionWebhookClient, WebhookCallError,
 };
 use crate::images::NodeImageStores;
-use crate::logins::issuers::{OidcClient, TokenResponse};
 use crate::node_control::{
     AdvertiseRequest, ClientCertificate, InitRequest, JoinRequest, JoinTokens, LeaveMode,
     LocalNodeInfo, LocalNodeState, NodeControl, NodeControlError, NodeDiagnostics,

@@ -6,64 +6,27 @@
 //! the admission webhooks and recorded in the audit log. `api` decodes requests, calls the use cases and encodes the
 //! results.
 
-pub mod accounts;
+pub mod access;
 pub mod admission_webhooks;
-pub mod admit;
 pub mod alerts;
-pub mod attachments;
-pub mod audit;
-pub mod authorization;
-pub mod backups;
-mod caller;
-mod canaries;
 pub mod cluster;
 pub mod cluster_images;
 pub mod cluster_volumes;
-pub mod credentials;
-pub mod dashboard_route;
 mod dry_run;
-mod encryption;
 mod error;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixtures;
 mod freshness;
-pub mod git_sources;
-mod image_volumes;
 pub mod images;
-pub mod imported_ids;
-pub mod instances;
-pub mod local_images;
-pub mod logins;
 pub mod lookup;
-pub(crate) mod names;
-pub mod network_request;
-pub mod network_rules;
-pub mod network_warnings;
 pub mod networks;
 pub mod node_control;
 pub mod nodes;
-pub mod one_off;
-pub mod rebalance;
-pub mod remote_access;
-pub mod route_pauses;
-mod runnable;
-pub mod scaling;
+pub mod routes;
 pub mod secrets_and_configs;
-pub mod service_actions;
-mod service_import;
-pub mod service_warnings;
 pub mod services;
-pub mod set_values;
-pub mod slots;
-pub mod socket_mounts;
-mod spec_resolution;
-pub mod stack_history;
-pub mod stack_limits;
-pub mod stack_variables;
-pub mod task_output;
-mod time_zones;
+pub mod stacks;
 pub mod usage;
-mod visibility;
 pub mod volumes;
 
 use std::collections::BTreeSet;
@@ -72,13 +35,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use services::time_zones;
 use tokio::sync::watch;
 
 use self::admission_webhooks::{AdmissionWebhookClient, SpecAdmission};
-use self::audit::AuditDeduplicationCache;
-pub use self::caller::{Caller, ChangeOrigin};
 use self::dry_run::DryRunState;
 pub use self::error::{Error, ErrorKind, GrpcStatusCode};
+use access::audit::AuditDeduplicationCache;
+pub use access::caller::{Caller, ChangeOrigin};
 use swarm_dispatcher::{Dispatcher, NodeTunnels};
 use swarm_domain::node::Role;
 use swarm_domain::{RequestId, Revision};
@@ -87,12 +51,12 @@ use swarm_raft::{Leadership, ProposeError, Store};
 use swarm_state::{Change, View};
 
 use self::images::NodeImageStores;
-use self::local_images::FailedImageLookups;
-use self::logins::issuers::{IssuerCache, OidcClient};
 use self::node_control::{LocalNodeState, NodeControl, NodeControlError};
-use self::one_off::OneOffSessionRegistry;
 use self::usage::UsageSource;
 use self::volumes::maintenance::VolumeLocks;
+use access::logins::issuers::{IssuerCache, OidcClient};
+use services::local_images::FailedImageLookups;
+use services::one_off::OneOffSessionRegistry;
 
 /// How long a read waits for a quorum before it fails.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);

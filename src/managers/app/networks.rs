@@ -1,5 +1,11 @@
 //! Creates and removes cluster networks.
 
+pub mod attachments;
+pub(crate) mod encryption;
+pub mod name_warnings;
+pub mod request;
+pub mod rules;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,10 +13,11 @@ use swarm_domain::{Network, NetworkId, Service};
 use swarm_env::ExponentialBackoff;
 use swarm_state::{Change, IpAddressOwner, Object, ObjectKey, Precondition, State};
 
+use self::request::{CreateNetworkRequest, VNI};
+use super::cluster::imported_ids;
 use super::error::{Error, ErrorKind, GrpcStatusCode};
-use super::network_request::{CreateNetworkRequest, VNI};
 use super::services::{self, REMOVAL_TIMEOUT};
-use super::{App, ChangeOrigin, RequestStateSnapshot, imported_ids};
+use super::{App, ChangeOrigin, RequestStateSnapshot};
 
 /// The delay before a network is allocated again. Concurrent requests find the same free subnet, and only one of them gets it.
 const ALLOCATION_BACK_OFF: ExponentialBackoff =

@@ -442,7 +442,7 @@ pub trait NodeControl: Send + Sync + Debug {
     fn set_name_server<'a>(
         &'a self,
         _container: &'a str,
-        _change: crate::attachments::NetworkChange,
+        _change: crate::networks::attachments::NetworkChange,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }

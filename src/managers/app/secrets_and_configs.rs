@@ -1,5 +1,7 @@
 //! Creates, updates and removes secrets and configs.
 
+pub mod set_values;
+
 use std::sync::Arc;
 
 use swarm_domain::access::{Account, Permission};
@@ -12,8 +14,9 @@ use swarm_domain::{Config, ConfigId, Meta, Revision, Secret, SecretId};
 use swarm_env::crypto::{check_site_key, constant_time_eq, digest};
 use swarm_state::{Change, ObjectKey, Precondition, SecretOrConfig, SecretOrConfigConsumer, State};
 
+use super::cluster::imported_ids;
 use super::error::{Error, GrpcStatusCode};
-use super::{App, Caller, ChangeOrigin, imported_ids, lookup};
+use super::{App, Caller, ChangeOrigin, lookup};
 
 /// A request to create or update a secret or config. In an update, `data` may be absent.
 #[derive(Debug)]

@@ -1,5 +1,25 @@
 //! Creates, updates, rolls back and removes services.
 
+pub mod actions;
+pub mod admit;
+mod canaries;
+pub mod credentials;
+mod image_volumes;
+mod import;
+pub mod instances;
+pub mod local_images;
+mod names;
+pub mod one_off;
+pub mod rebalance;
+mod runnable;
+pub mod scaling;
+pub mod slots;
+pub mod socket_mounts;
+pub(crate) mod spec_resolution;
+pub mod task_output;
+pub(crate) mod time_zones;
+pub mod warnings;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,15 +33,15 @@ use swarm_raft::Store;
 use swarm_state::scheduling::fit::ServiceCapacity;
 use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
+pub use self::canaries::CanaryAfterRollback;
+pub use self::import::ServiceImport;
+use self::import::import_service;
 use super::admission_webhooks::SpecAdmission;
-pub use super::canaries::CanaryAfterRollback;
+use super::cluster::imported_ids;
 use super::error::{Error, GrpcStatusCode};
-pub use super::service_import::ServiceImport;
-use super::service_import::import_service;
+use super::networks::rules;
 use super::{
-    App, Caller, ChangeOrigin, RequestStateSnapshot, admit, canaries, imported_ids, instances,
-    lookup, names, network_rules, one_off, retry_write_conflicts, runnable, service_warnings,
-    socket_mounts, spec_resolution, volumes,
+    App, Caller, ChangeOrigin, RequestStateSnapshot, lookup, retry_write_conflicts, volumes,
 };
 
 /// How long to wait for removed tasks to disappear, in addition to their stop grace period.
@@ -120,7 +140,7 @@ async fn admit_and_create(
     let changes = creation(service, version, leads).into_iter().chain(imported).collect();
     app.propose_with_admission(store, by, changes, admission).await?;
     let after = app.proposal_view(store);
-    warnings.extend(service_warnings::of_change(app, view, &after, &by.caller, &spec).await);
+    warnings.extend(warnings::of_change(app, view, &after, &by.caller, &spec).await);
     Ok(StoredSpec { spec, warnings })
 }
 
@@ -362,12 +382,12 @@ async fn commit_update(
     }
     let mut changes = with_precondition(next.clone(), version, service.meta.spec_revision);
     if let Some((put, scaled)) = changes.first_mut().zip(target.scaled.as_ref()) {
-        *put = super::scaling::put_scaled(&next, scaled);
+        *put = self::scaling::put_scaled(&next, scaled);
     }
     changes.extend(canary_changes);
     app.propose_with_admission(&read.store, admission.by, changes, admission).await?;
     let (after, caller) = (app.proposal_view(&read.store), &admission.by.caller);
-    warnings.extend(service_warnings::of_change(app, &read.view, &after, caller, &spec).await);
+    warnings.extend(warnings::of_change(app, &read.view, &after, caller, &spec).await);
     Ok(StoredSpec { spec, warnings })
 }
 
@@ -448,7 +468,7 @@ async fn rolled_back(
     read.view.keep_set_values(&mut spec, &current.spec);
     keep_admin_labels(&read.view, caller, &mut spec, &current.spec);
     if !caller.is_admin() {
-        network_rules::keep_admin_rules_in_rollback(&read.view, service, &current.spec, &mut spec);
+        rules::keep_admin_rules_in_rollback(&read.view, service, &current.spec, &mut spec);
     }
     admission.mutate_stored(app, &read.view, &mut spec, &current.spec).await?;
     socket_mounts::apply_role(&read.view, &mut spec);

@@ -6,7 +6,7 @@
 //! start.
 //!
 //! A move and a failover both end with one commit that gives all claims of a group (`state/volumes/group`) to the new node. For
-//! failover, a standby copy is updated in staging directories (`volumes/staging`): one commit records the update's time
+//! failover, a standby copy is updated in staging directories (`volumes/transfer/staging`): one commit records the update's time
 //! for all volumes of the group, and only then does the node exchange the directories. The claims move after the fencing
 //! delay.
 

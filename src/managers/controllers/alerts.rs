@@ -8,6 +8,7 @@
 //! not. A message may be sent twice if the old leader could not record that it was sent.
 
 mod address_pause;
+pub(crate) mod delivery;
 mod heartbeats;
 mod sender;
 

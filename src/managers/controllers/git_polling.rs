@@ -13,9 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use swarm_app::git_sources::edit;
-use swarm_app::git_sources::job::{GitDeployJob, GitJobRunner, GitRemote};
-use swarm_app::{App, ChangeOrigin, stack_history};
+use swarm_app::stacks::git_sources::edit;
+use swarm_app::stacks::git_sources::job::{GitDeployJob, GitJobRunner, GitRemote};
+use swarm_app::stacks::stack_history;
+use swarm_app::{App, ChangeOrigin};
 use swarm_domain::git_source::{
     FinishedGitDeploy, GitCommit, GitSource, GitSourceStatus, RunningGitDeploy,
 };

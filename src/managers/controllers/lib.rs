@@ -23,9 +23,10 @@ mod stack_history;
 mod standby;
 mod volume_maintenance;
 
+pub use alerts::delivery::deliver_alert;
 use std::sync::Arc;
 
-use swarm_app::git_sources::job::GitJobRunner;
+use swarm_app::stacks::git_sources::job::GitJobRunner;
 use swarm_app::usage::UsageSource;
 use swarm_app::{App, UseCases};
 use swarm_dispatcher::Dispatcher;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_app::App;
-use swarm_app::one_off::{abandoned, remove_abandoned};
+use swarm_app::services::one_off::{abandoned, remove_abandoned};
 use swarm_raft::Store;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

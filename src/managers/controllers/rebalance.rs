@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_app::rebalance::move_changes;
+use swarm_app::services::rebalance::move_changes;
 use swarm_app::{App, ChangeOrigin};
 use swarm_domain::Service;
 use swarm_raft::Store;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_app::App;
-use swarm_app::stack_history::decisions::{self, TaskOutput};
-use swarm_app::stack_history::edit_history;
-use swarm_app::task_output::last_lines;
+use swarm_app::services::task_output::last_lines;
+use swarm_app::stacks::stack_history::decisions::{self, TaskOutput};
+use swarm_app::stacks::stack_history::edit_history;
 use swarm_domain::Timestamp;
 use swarm_domain::access::stack_of;
 use swarm_domain::stack::DeployOutcome;

@@ -2,7 +2,7 @@
 //!
 //! In each leadership term, cluster time starts at `State::time_of_new_term`,
 //! and advances with the monotonic clock, so that it neither goes back nor jumps. Raft entries carry the wall-clock time
-//! as long as that is plausible (`raft/entry_clock`). If the wall clock has advanced more than the monotonic clock, all
+//! as long as that is plausible (`raft/proposer/entry_clock`). If the wall clock has advanced more than the monotonic clock, all
 //! times of the term are shifted forward by the difference, including those of leases.
 
 use std::collections::BTreeMap;

@@ -8,8 +8,8 @@ use swarm_env::{FileSystemStorage, crypto};
 use swarm_state::{Change, Command};
 
 use super::codec::{self, RaftLogEntryId};
-use super::floor::{SyncedLogPositionWatermark, SyncedLogWatermarkFile};
-use super::messages::VoteOrPreVoteRequest;
+use super::log::floor::{SyncedLogPositionWatermark, SyncedLogWatermarkFile};
+use super::peer::messages::VoteOrPreVoteRequest;
 use super::types::{CommandBatch, Entry, LogId, TypeConfig, Vote};
 
 /// Decodes a request for a vote.

@@ -20,16 +20,16 @@ use swarm_wire::manager::raft_server::RaftServer;
 use tokio::sync::{oneshot, watch};
 
 use super::Error;
-use super::fitness::LeaderIneligibilityReason;
-use super::inbound::InboundRpcHandler;
+use super::leadership::fitness::LeaderIneligibilityReason;
+use super::leadership::stall_monitor::StallMonitor;
+use super::leadership::watcher::RaftMembershipStatus;
 use super::log::RaftLog;
-use super::server::RaftRpc;
-use super::stall_monitor::StallMonitor;
+use super::peer::inbound::InboundRpcHandler;
+use super::peer::server::RaftRpc;
 use super::store::Store;
 #[cfg(test)]
 use super::types::TypeConfig;
 use super::types::{LogId, Raft, RaftNode};
-use super::watcher::RaftMembershipStatus;
 
 /// The longest that each step of stopping a member may take.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);

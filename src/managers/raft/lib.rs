@@ -12,61 +12,45 @@
 
 pub mod archive;
 mod codec;
-mod compaction;
-mod entry_clock;
 mod error;
-mod fitness;
-mod floor;
-mod forwarder;
 mod freshness;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
 mod handle;
-mod heartbeater;
-mod inbound;
-mod leading;
-mod link;
+mod leadership;
 mod log;
-mod log_writer;
 mod machine;
 #[cfg(any(test, feature = "test-util"))]
 mod memory;
-mod messages;
 pub mod object;
 mod offload;
 mod outdated_format;
 mod peer;
 mod proposer;
-mod record;
 mod replica;
 mod salvage;
-mod server;
-mod snapshots;
 mod space;
-mod stall_monitor;
 mod start;
 pub mod storage;
 mod store;
 mod types;
-mod watchdog;
-mod watcher;
 
 #[cfg(test)]
 mod tests;
 
 pub use error::Error;
-pub use fitness::LeaderIneligibilityReason;
-pub use floor::owner;
 pub use freshness::{FreshnessMonitor, STATE_OUTDATED, StateFreshness};
 pub use handle::{
     CompactionPolicy, RaftMemberHandle, RaftMemberHealth, RaftSettings, ReplicationProgress,
 };
-pub use inbound::InboundRpcHandler;
-pub use leading::while_leading;
-pub use link::grpc_transport;
+pub use leadership::fitness::LeaderIneligibilityReason;
+pub use leadership::leading::while_leading;
+pub use leadership::watcher::RaftMembershipStatus;
+pub use log::floor::owner;
+pub use peer::inbound::InboundRpcHandler;
+pub use peer::link::grpc_transport;
+pub use peer::server::RaftRpc;
 pub use peer::{HeartbeatSender, PeerError, PeerTransport, RaftPeer};
 pub use salvage::{SalvagedState, epoch, salvage, seed_new_group};
-pub use server::RaftRpc;
 pub use start::start;
 pub use store::{EventBacklog, Leadership, ProposalOrigin, ProposeError, ReadError, Store};
-pub use watcher::RaftMembershipStatus;

@@ -4,6 +4,11 @@
 //! read from the disk. An entry leaves the memory only once it is durable, so reading never waits for writing. The
 //! modules `record`, `floor` (the durability watermark) and `log_writer` define and check the data on the disk.
 
+pub(crate) mod compaction;
+pub(crate) mod floor;
+pub(crate) mod log_writer;
+mod record;
+
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
@@ -20,11 +25,11 @@ use swarm_env::writer_thread::{WriterClosed, WriterThread};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::oneshot;
 
+use self::log_writer::{LogWriteJob, LogWriter};
+use self::record::EntryCipher;
 use super::Error;
 use super::codec::{self, RaftLogEntryId};
-use super::log_writer::{self, LogWriteJob, LogWriter};
-use super::record::{self, EntryCipher};
-use super::stall_monitor::StallMonitor;
+use super::leadership::stall_monitor::StallMonitor;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 
 /// The maximum encoded size of the entries that are cached in memory. Decoded, they take about five times as much.

@@ -4,6 +4,8 @@
 //! The state lives in memory; a restart rebuilds it from the newest snapshot and the log.
 //! `swarm_state::apply` defines the effect of each command.
 
+pub(crate) mod snapshots;
+
 use std::io;
 use std::sync::Arc;
 
@@ -18,9 +20,9 @@ use swarm_env::{AsyncTaskScope, Env, Failpoint, InjectedBug};
 use swarm_state::{CommandSequence, Event, EventKind, Object, State, View};
 use tokio::sync::{broadcast, watch};
 
+use self::snapshots::SnapshotStore;
 use super::Error;
 use super::codec::{self, position};
-use super::snapshots::SnapshotStore;
 use super::store::{EVENT_BUFFER_SIZE, EventBacklog};
 use super::types::{
     CommandOutcomes, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,

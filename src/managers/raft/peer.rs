@@ -3,6 +3,12 @@
 //! [`PeerTransport`] is gRPC in production (`link`) and a simulated network in tests. Payloads are opaque bytes here;
 //! `codec` encodes those of Raft.
 
+pub(crate) mod forwarder;
+pub(crate) mod inbound;
+pub(crate) mod link;
+pub(crate) mod messages;
+pub(crate) mod server;
+
 use std::fmt::Debug;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -24,11 +30,11 @@ use swarm_env::ExponentialBackoff;
 use swarm_wire::manager::{ProposeReply, ProposeRequest};
 use tokio::sync::watch;
 
+use self::messages::{AppendResponse, VoteOrPreVoteRequest};
 use super::codec::{self, CodecError};
+use super::leadership::watcher::RaftMembershipStatus;
 use super::machine::StateMachine;
-use super::messages::{AppendResponse, VoteOrPreVoteRequest};
 use super::types::{RaftNode, Snapshot, TypeConfig, Vote};
-use super::watcher::RaftMembershipStatus;
 
 /// How long another member may take to write appended entries. It replaces openraft's timeout of one heartbeat interval,
 /// which a slow disk would always exceed. A host that is gone is detected earlier by the kernel.

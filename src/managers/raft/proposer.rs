@@ -3,6 +3,8 @@
 //! Only the leader proposes. It stamps the time of each entry, so that cluster time follows a
 //! single clock, and steps of that clock are not followed (docs/contributing/decisions.md#cluster-time).
 
+pub(crate) mod entry_clock;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,10 +18,10 @@ use swarm_env::{Env, Failpoint, ProposalOutcome};
 use swarm_state::{Change, Command, Object, Rejection, State};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::entry_clock::LogEntryTimestampClock;
+use self::entry_clock::LogEntryTimestampClock;
+use super::leadership::stall_monitor::StallMonitor;
 use super::machine::StateMachine;
 use super::space::DiskSpaceMonitor;
-use super::stall_monitor::StallMonitor;
 use super::store::ProposeError;
 use super::types::{CommandBatch, CommandOutcomes, Raft, TypeConfig};
 use crate::object::Protobuf as _;

@@ -17,8 +17,8 @@ use swarm_wire::manager::propose_reply::Outcome;
 use swarm_wire::manager::{ProposeReply, ProposeRequest};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
-use super::forwarder::{ForwardedProposal, MAX_BATCHED_BYTES, failure_reply};
 use super::machine::StateMachine;
+use super::peer::forwarder::{ForwardedProposal, MAX_BATCHED_BYTES, failure_reply};
 use super::peer::{PeerError, PeerTransport, RaftPeer};
 use super::proposer::{Proposal, measure};
 use super::store::{

@@ -22,7 +22,7 @@ use swarm_state::{Change, Command, State, View};
 use super::codec::{self, RaftLogEntryId};
 use super::handle::RaftSettings;
 use super::log::RaftLog;
-use super::snapshots::SnapshotStore;
+use super::machine::snapshots::SnapshotStore;
 use super::start::{open_log, open_machine};
 use super::types::{LogId, RaftNode, SnapshotMeta, StoredMembership, Vote};
 use super::{Error, ProposeError};

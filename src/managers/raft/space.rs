@@ -18,7 +18,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use swarm_env::{AsyncTaskScope, Env, StorageDevice};
 
-use super::snapshots::RETAINED_SNAPSHOTS;
+use super::machine::snapshots::RETAINED_SNAPSHOTS;
 
 /// The free disk space, in bytes, below which no write to the Raft log is accepted. It leaves room for two entries of the
 /// maximum size, a snapshot of an ordinary swarm, and sled's own compaction.

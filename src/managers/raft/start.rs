@@ -13,24 +13,26 @@ use swarm_env::disk::{OpenError, RaftLogStorageBackend};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::entry_clock::LogEntryTimestampClock;
 use super::freshness::FreshnessRecorder;
 use super::handle::{RaftMemberHandle, RaftSettings};
-use super::heartbeater::LeaderHeartbeatTask;
-use super::inbound::{InboundRpcHandler, LeaderContact};
+use super::leadership::heartbeater::LeaderHeartbeatTask;
+use super::leadership::stall_monitor::StallMonitor;
+use super::leadership::watchdog::LeaderHealthWatchdog;
+use super::leadership::watcher::{FastFailover, RaftMembershipStatus, RaftMetricsWatcher};
 use super::log::{RaftLog, RaftLogOpenOptions};
+use super::log::{compaction, log_writer};
 use super::machine::StateMachine;
+use super::machine::snapshots::SnapshotStore;
+use super::peer::forwarder;
+use super::peer::inbound::{InboundRpcHandler, LeaderContact};
 use super::peer::{PeerFactory, PeerTransport};
+use super::proposer::entry_clock::LogEntryTimestampClock;
 use super::proposer::{self, Proposal, Proposer};
 use super::replica::{self, LocalReplica, ReadBatcher, ReadWaiter};
-use super::snapshots::SnapshotStore;
 use super::space::DiskSpaceMonitor;
-use super::stall_monitor::StallMonitor;
 use super::store::{Leadership, Store};
 use super::types::{Executor, Raft};
-use super::watchdog::LeaderHealthWatchdog;
-use super::watcher::{FastFailover, RaftMembershipStatus, RaftMetricsWatcher};
-use super::{Error, codec, compaction, forwarder, log_writer};
+use super::{Error, codec};
 
 /// openraft's deadline for a heartbeat, in heartbeat intervals. `peer` sets a shorter one.
 const HEARTBEAT_DEADLINE_INTERVALS: u32 = 2;

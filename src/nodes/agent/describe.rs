@@ -4,6 +4,8 @@
 //! A node without an engine stays in the cluster: it reports the missing engine and accepts tasks once the engine
 //! responds.
 
+mod directories;
+
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;

@@ -14,7 +14,7 @@
 //!
 //! `supervisor` keeps the watchdog running, sends it its configuration (`config`), and publishes its decisions (`status`).
 //! `suspension` lifts the deadlines while no successor can start, and `lost_sources` is the standby node's part. `shutdown`,
-//! `disk_probe` and `writer_stop` let volumes leave a node that is up. The managers' part is in `planner/fence` and
+//! `disk_probe` and `writer_stop` let volumes leave a node that is up. The managers' part is in `planner/nodes/fence` and
 //! `state/volumes/failover`.
 
 mod config;

@@ -10,6 +10,8 @@
 //!   record  length u32 · CRC-32 of the rest u32 · kind u8 · payload
 //! ```
 
+pub(crate) mod journal_writer;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io;

@@ -16,9 +16,9 @@ use tokio::sync::watch;
 
 use super::channels::ClusterLeaveProgress;
 use super::fencing::watchdog::WatchdogProcess;
-use super::files::TaskFiles;
-use super::hooks::{self, LifecycleHookContainer};
-use super::image_mounts::ImageMountStore;
+use super::mounts::files::TaskFiles;
+use super::mounts::image_mounts::ImageMountStore;
+use super::runner::hooks::{self, LifecycleHookContainer};
 use super::stop_order::TaskStopOrdering;
 use super::{AgentHandle, JOURNAL_FILE, JOURNAL_KEY_FILE, MAX_CONCURRENT_OPERATIONS, network};
 

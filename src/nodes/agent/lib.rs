@@ -12,43 +12,29 @@
 //! `step` decides, `runner` acts, `session` communicates; these modules share data only through `channels`. The agent
 //! does not schedule tasks, does not restart them (a manager replaces a dead task), and does not serve DNS queries.
 
-mod accessors;
-mod attachment;
-mod auxiliary;
 mod blobs;
 mod channels;
 mod codec;
 mod connectivity;
-mod connector;
 mod csi;
 mod describe;
-mod directories;
-mod drain;
 pub mod fencing;
-mod files;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
-mod hooks;
-mod host_paths;
-mod image_mounts;
+mod handle;
 mod images;
 mod journal;
-mod journal_writer;
 mod leaving;
-mod logs;
+mod mounts;
 mod network;
 mod node_policy;
 mod overlay_driver;
-mod ports;
-mod probe;
 pub mod reconnect;
 mod routing;
 mod runner;
 mod session;
-mod session_migration;
 mod step;
 mod stop_order;
-mod subpaths;
 mod task_assignment;
 mod tunnels;
 mod usage;
@@ -64,7 +50,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mounts::image_mounts;
 use parking_lot::Mutex;
+use session::connector;
 use tokio::sync::{Semaphore, mpsc};
 
 pub use blobs::remove_data_except_held_blobs;
@@ -84,8 +72,8 @@ use channels::{
     AgentChannels, BlobInputs, CsiInputs, DescriptionInputs, ImageInputs, LogInputs, NetworkInputs,
     RunnerInputs, SessionInputs, TunnelInputs, UsageInputs,
 };
-use files::TaskFiles;
 use journal::AssignmentJournal;
+use mounts::files::TaskFiles;
 use runner::TaskRunnerContext;
 
 /// Number of containers per CPU core that are created or started concurrently. The engine spends about as long waiting

@@ -21,7 +21,7 @@ use swarm_domain::admission::{
 use swarm_runtime::spec::{self, BindSource, HostPathMount};
 use swarm_runtime::{ContainerCreationInput, Error, Runtime};
 
-use super::host_paths;
+use super::mounts::host_paths;
 
 /// Enforces this node's admission policy for containers, such as the permitted host mounts.
 #[derive(Clone, Debug)]

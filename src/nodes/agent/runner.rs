@@ -11,13 +11,16 @@ mod auxiliary_containers;
 mod boot;
 mod check_output;
 mod cluster_volumes;
+mod drain;
 mod forced_stop;
+pub(crate) mod hooks;
 mod image_mounts;
 mod lifecycle_hooks;
 mod lost_engine;
 mod operations;
 mod policy_check;
 mod prerequisites;
+pub(crate) mod probe;
 mod probes;
 mod restart_delay;
 mod slow_operations;
@@ -38,12 +41,11 @@ use swarm_env::{AsyncTaskScope, Env, ExponentialBackoff, InjectedBug, Instant};
 use swarm_runtime::{Container, DesiredBridgeNetwork, Error, Runtime};
 use tokio::sync::{Notify, Semaphore, watch};
 
+use self::probe::StartupAndLivenessState;
 use super::channels::RunnerInputs;
-use super::drain;
-use super::files::TaskFiles;
-use super::image_mounts::ImageMountStore;
+use super::mounts::files::TaskFiles;
+use super::mounts::image_mounts::ImageMountStore;
 use super::node_policy::NodeAdmissionPolicyEnforcer;
-use super::probe::StartupAndLivenessState;
 use super::step::{
     DesiredTaskState, MissingContainerPrerequisite, ObservedContainer, TaskReconcileInput,
     TaskRunnerOperation, TaskTrafficState, step,

@@ -4,7 +4,10 @@
 //! already has are refused, whichever manager sent them.
 
 mod assignments;
+pub(crate) mod connector;
 mod journal_writes;
+pub(crate) mod logs;
+mod session_migration;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -24,14 +27,14 @@ use swarm_wire::node::agent_message::Kind as ToManager;
 use swarm_wire::node::manager_message::Kind as FromManager;
 use swarm_wire::node::{AgentMessage, Heartbeat, Hello, Leaving, ManagerMessage, Report, Welcome};
 
+use self::connector::ManagerConnector;
+use self::logs::LogSubscriptions;
+use self::session_migration::SessionMigrationBackoff;
 use super::channels::{ClusterLeaveProgress, SessionInputs, publish_if_changed};
 use super::codec;
-use super::connector::ManagerConnector;
 use super::fencing;
 use super::journal::JournalEntry;
-use super::logs::LogSubscriptions;
 use super::reconnect::WELCOME_TIMEOUT;
-use super::session_migration::SessionMigrationBackoff;
 use super::usage::PendingUsageQuery;
 
 /// Maximum number of statuses in one report, which keeps the report well below the message size limit.

@@ -5,11 +5,13 @@
 //! starting (start, health), running, and an end. A step never waits and keeps no state; the runner
 //! performs the operation and asks again.
 
+pub(crate) mod auxiliary;
+
 use swarm_domain::TaskState;
 use swarm_runtime::{ContainerHealth, ContainerPhase, PauseState};
 
-use super::auxiliary::AuxiliaryContainerAction;
-use super::probe::StartupAndLivenessState;
+use self::auxiliary::AuxiliaryContainerAction;
+use super::runner::probe::StartupAndLivenessState;
 
 /// The desired state that the managers have set for a task, as the agent acts on it. The variants are in lifecycle order,
 /// and a task never goes back to an earlier one.

@@ -1,6 +1,8 @@
 //! Serves the managers' requests to this node. Each request gets its own tunnel, which is separate from the session and
 //! outlives it.
 
+mod ports;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -19,8 +21,8 @@ use super::channels::TunnelInputs;
 use super::connectivity::tunnel_port;
 use super::csi::CsiPlugins;
 use super::fencing::writer_stop;
+use super::images;
 use super::node_policy::NodeAdmissionPolicyEnforcer;
-use super::{images, ports};
 
 /// Maximum number of concurrent tunnels: many users may exec into the containers of one node.
 const MAX_TUNNELS: usize = 256;

@@ -4,16 +4,18 @@
 //! not touch them. Containers of the cluster without an assignment are removed, but only after a
 //! manager has sent the assignments to this process.
 
+mod attachment;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swarm_domain::task::attachment;
+use swarm_domain::task::attachment::event_key;
 use swarm_domain::{AssignmentSet, Task, TaskId, TaskState};
 use swarm_env::InjectedBug;
 use swarm_runtime::ContainerChangeHint;
 use tokio::sync::{Notify, mpsc, watch};
 
-use super::attachment::NetworkAttachmentTaskRunner;
+use self::attachment::NetworkAttachmentTaskRunner;
 use super::runner::{TaskRunner, TaskRunnerContext};
 use super::step::{DesiredTaskState, ObservedContainer};
 use super::task_assignment::{TaskAssignment, TaskRunnerInputs};
@@ -197,7 +199,7 @@ impl TaskRunnerSupervisor {
         let context = Arc::clone(&self.context);
         let inputs = receiver.borrow().inputs.clone();
         let is_attachment = inputs.as_ref().is_some_and(|it| it.spec.is_attachment());
-        let attached = inputs.and_then(|it| attachment::event_key(it.spec.attached()?));
+        let attached = inputs.and_then(|it| event_key(it.spec.attached()?));
         let (ended, hints) = (self.ended.clone(), Arc::clone(&hint));
         self.context.scope.spawn("runner", async move {
             if is_attachment {

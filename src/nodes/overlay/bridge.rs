@@ -11,9 +11,9 @@ use rtnetlink::{LinkBridge, LinkBridgePort, LinkUnspec, RouteMessageBuilder};
 
 use super::Error;
 use super::desired::DesiredOverlayNetwork;
-use super::netlink::{RouteSocket, code, failed};
+use super::kernel::netlink::{RouteSocket, code, failed};
+use super::kernel::veth::VethPorts;
 use super::plan::{KernelNetworkState, bridge_name};
-use super::veth::VethPorts;
 
 /// The metric of the kernel's own route to the IPv6 subnet of an interface.
 const IPV6_SUBNET_METRIC: u32 = 256;

@@ -1,9 +1,9 @@
 //! Deletes tracked connections that lead to tasks which are gone.
 
 use super::OverlayHandle;
-use super::conntrack;
-use super::conntrack::LocalAddresses;
 use super::desired::DesiredNetworkState;
+use super::kernel::conntrack;
+use super::kernel::conntrack::LocalAddresses;
 
 impl OverlayHandle {
     /// Deletes the conntrack entries of tasks that no longer exist: at once, or after a short delay if a scan has just

@@ -5,7 +5,8 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use swarm_domain::ServiceId;
 
-use super::{OverlayHandle, RejectedFlow, nfnetlink, policy, rules};
+use super::kernel::nfnetlink;
+use super::{OverlayHandle, RejectedFlow, policy, rules};
 
 impl OverlayHandle {
     /// Returns the number of connections that this node has load-balanced to each service since the nftables counters

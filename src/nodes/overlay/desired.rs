@@ -3,7 +3,9 @@
 //! The new state is built from the previous one: a service is computed again only if its endpoints
 //! have changed, so that a change of one task among ten thousand costs little.
 
+pub(crate) mod published;
 mod removed_tasks;
+pub(crate) mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -16,14 +18,14 @@ use swarm_domain::node::assignment::OverlayPeer;
 use swarm_domain::service::Protocol;
 use swarm_domain::{AssignmentSet, Network, NetworkId, NodeId, ServiceId, Table, TaskId};
 
+use self::published::{HostPort, PortDestination, PublishedPorts, ReverseProxyPorts};
 pub(super) use self::removed_tasks::RemovedTask;
+use self::service::OverlayService;
 use super::difference::differences;
 use super::plan::{DesiredWireGuardTunnel, inner_port, tunnel};
 use super::policy::{self, NetworkPolicyInputs};
 use super::port_proxy::PortProxyListenPorts;
-use super::published::{self, HostPort, PortDestination, PublishedPorts, ReverseProxyPorts};
 use super::rules::{self, RulesetFragment, RulesetFragmentKey, RulesetFragments};
-use super::service::OverlayService;
 
 /// The desired state of one overlay network on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]

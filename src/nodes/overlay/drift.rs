@@ -14,9 +14,9 @@ use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
 
 use super::NetworkReconcileScope;
 use super::desired::DesiredNetworkState;
-use super::netlink::{address, read_link};
+use super::kernel::netlink::{address, read_link};
+use super::kernel::veth::VethPorts;
 use super::plan::{KernelNetworkInterface, RETURN_NEXT_HOP, WIREGUARD_INTERFACE, vni_of};
-use super::veth::VethPorts;
 
 /// The groups of rtnetlink for links, neighbours, and the addresses, routes, rules and settings of both families.
 pub(super) const GROUPS: [u32; 10] = [1, 3, 5, 7, 8, 9, 11, 19, 24, 25];

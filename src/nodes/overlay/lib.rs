@@ -13,46 +13,35 @@
 //! the bridges (`runtime`), the managers choose the addresses.
 
 mod bridge;
+pub mod checks;
 mod connections;
-mod conntrack;
 mod counts;
 mod desired;
 mod difference;
 mod drift;
-mod dump;
 mod error;
-mod firewall_check;
 mod iptables;
-mod listeners;
-mod missing;
-mod netlink;
-mod nfnetlink;
+mod kernel;
 mod nft;
-mod notifications;
 mod packet_deadline;
 mod plan;
 mod policy;
-pub mod port_check;
 mod port_proxy;
 mod probe;
 mod program;
-mod proxy_ndp;
-mod published;
-mod reachability;
 mod reconcile;
 mod return_path;
-mod router_advertisements;
 mod rules;
 mod ruleset_monitor;
-mod service;
 mod underlay;
-mod veth;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use checks::listeners;
+use kernel::router_advertisements;
 use nix::libc::NETLINK_ROUTE;
 use parking_lot::{Mutex, MutexGuard};
 use swarm_domain::network::DualStackSubnets;
@@ -63,29 +52,29 @@ use swarm_domain::{AssignmentSet, NodeId, TaskId};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::watch;
 
-use conntrack::PendingConntrackScan;
-use desired::{DesiredNetworkState, LocalNetworkInputs};
+use checks::firewall_check::FirewallCheck;
+pub use checks::listeners::{other_tcp_listeners, tcp_listeners};
+use desired::published::HostPort;
+pub use desired::published::ReverseProxyPorts;
+use desired::{DesiredNetworkState, LocalNetworkInputs, published};
 pub use error::Error;
-use firewall_check::FirewallCheck;
 use iptables::EngineRules;
-pub use listeners::{other_tcp_listeners, tcp_listeners};
-use netlink::RouteSocket;
-use nfnetlink::NetfilterSocket;
+use kernel::conntrack::PendingConntrackScan;
+use kernel::netlink::RouteSocket;
+use kernel::nfnetlink::NetfilterSocket;
+use kernel::notifications::Notifications;
+use kernel::veth::{MacTable, VethPorts};
 use nft::LoadedRuleset;
-use notifications::Notifications;
 pub use packet_deadline::PacketDeadline;
 use plan::{KernelNetworkInterface, KernelNetworkState};
 pub use plan::{encryption_overhead, inner_mtu};
 pub use policy::RejectedFlow;
 pub use port_proxy::run as run_port_proxy;
 use port_proxy::{PortProxy, PortProxyListenPorts};
-use published::HostPort;
-pub use published::ReverseProxyPorts;
 use rules::RulesetFragmentKey;
 use ruleset_monitor::RulesetMonitor;
 use underlay::WireGuardManager;
 pub use underlay::{run as run_tunnel, run_relay};
-use veth::{MacTable, VethPorts};
 
 /// The settings of the overlay on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]

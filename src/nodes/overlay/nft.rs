@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use swarm_env::Env;
 
 use super::Error;
-use super::nfnetlink::NetfilterSocket;
+use super::kernel::nfnetlink::NetfilterSocket;
 use super::program::{first_line, run};
 use super::rules::{RulesetFragments, TABLES, complete, removal, steps};
 use super::ruleset_monitor::{RulesetChange, RulesetMonitor};

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
 
-use super::nfnetlink::NetfilterSocket;
+use super::kernel::nfnetlink::NetfilterSocket;
 use super::rules::lease_batches;
 
 /// The deadline for the packets of one network namespace. All calls block briefly.

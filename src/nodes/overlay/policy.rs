@@ -26,10 +26,10 @@ use swarm_domain::node::assignment::OverlayPeer;
 use swarm_domain::service::Protocol;
 use swarm_domain::{AssignmentSet, NetworkId, ServiceId};
 
+use super::desired::published::{PortDestination, host_port, ports};
+use super::desired::service::OverlayService;
 use super::desired::{DesiredNetworkState, ServiceChange, ServiceKey};
-use super::published::{PortDestination, host_port, ports};
 use super::rules::{RulesetFragment, RulesetFragmentKey, RulesetFragments};
-use super::service::OverlayService;
 use address_filter::{AddressFilter, PortFilterRules};
 
 /// The nftables sets, maps and chains of the network policy that never change. The rules of the two enforcing chains,

@@ -6,13 +6,14 @@ use swarm_domain::collections::CollectMap as _;
 use swarm_env::Outcome;
 
 use super::desired::DesiredNetworkState;
+use super::desired::published;
 use super::drift::{ExpectedNetwork, is_overlay_interface};
-use super::missing::missing;
+use super::kernel::missing::missing;
 use super::nft::LoadedRuleset;
 use super::plan::{self, LinkOp};
 use super::{
     AppliedNetworkState, Error, NetworkApplyReport, NetworkReconcileScope, OverlayHandle,
-    OverlayState, iptables, published,
+    OverlayState, iptables,
 };
 
 /// The interval between the checks for which the kernel sends no notification: the firewall's counters and the helper processes.

@@ -11,7 +11,7 @@ use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteMessage}
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
 use super::Error;
-use super::netlink::RouteSocket;
+use super::kernel::netlink::RouteSocket;
 use super::plan::{
     FIRST_ROUTING_TABLE, KernelNetworkState, RETURN_NEXT_HOP, RETURN_NEXT_HOP6, RULE_PRIORITY,
     ReturnRoute, RoutingRule,

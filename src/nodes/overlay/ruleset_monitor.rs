@@ -6,8 +6,8 @@ use nix::libc::NETLINK_NETFILTER;
 
 use super::Error;
 use super::iptables::ENGINE_TABLE;
-use super::nfnetlink::attribute;
-use super::notifications::Notifications;
+use super::kernel::nfnetlink::attribute;
+use super::kernel::notifications::Notifications;
 use super::rules::TABLE;
 
 /// `NFNLGRP_NFTABLES`.

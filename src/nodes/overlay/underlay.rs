@@ -31,7 +31,7 @@ use swarm_env::helper_process::HelperSupervisor;
 use swarm_env::{AsyncTaskScope, Env, files};
 
 use super::Error;
-use super::netlink::RouteSocket;
+use super::kernel::netlink::RouteSocket;
 use super::plan::{DesiredWireGuardPeer, DesiredWireGuardTunnel, WIREGUARD_INTERFACE};
 pub use device::run;
 use keys::{TunnelKeys, WireGuardPrivateKey};

@@ -21,11 +21,14 @@ mod hosts_file;
 mod image;
 mod log_rotation;
 pub(crate) mod logs;
+pub(crate) mod models;
 mod network;
 mod non_root;
 pub mod pause_watchdog;
 mod process_tree;
 mod pull_record;
+mod rate_limit;
+pub(crate) mod request;
 mod resolv_conf;
 mod socket_mounts;
 mod stale_containers;
@@ -53,7 +56,7 @@ use swarm_domain::{NodeId, TaskId};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::mpsc;
 
-use super::rate_limit::RegistryRateLimits;
+use self::rate_limit::RegistryRateLimits;
 use super::{Container, ContainerChangeHint, Error, RootUserMapping, credentials, spec};
 
 /// Timeout for requests that the engine serves from memory.
@@ -319,7 +322,7 @@ impl DockerRuntime {
     async fn inspect_by_id(&self, id: String) -> Result<Option<Container>, Error> {
         let mut found = self.inspect_raw(&id).await?;
         self.apply_health_result(&id, &mut found);
-        let container = super::docker_models::container(found);
+        let container = self::models::container(found);
         if let Some(container) = &container
             && container.pid > 0
             && !self.shares_pids.load(Ordering::Relaxed)

@@ -5,20 +5,21 @@ use std::hint::black_box;
 use swarm_domain::ServiceSpec;
 
 use super::docker::logs::decoder::LogDecoder;
+use super::docker::models;
 use super::spec::{self, bind_sources, create_body};
+use super::stream;
 use super::template::expand;
-use super::{docker_models, stream};
 
 /// Reads a container, an event or a description of an engine.
 pub fn engine(bytes: &[u8]) {
     if let Ok(found) = serde_json::from_slice(bytes) {
-        drop(docker_models::container(found));
+        drop(models::container(found));
     }
     if let Ok(event) = serde_json::from_slice(bytes) {
         black_box(stream::hint(&event));
     }
     if let Ok(info) = serde_json::from_slice(bytes) {
-        drop(docker_models::description(info));
+        drop(models::description(info));
     }
     black_box(stream::parse_time(bytes));
 }

@@ -10,7 +10,6 @@ mod creation;
 mod credentials;
 mod directories;
 pub mod docker;
-mod docker_models;
 mod error;
 mod fence;
 #[cfg(any(test, feature = "test-util"))]
@@ -23,8 +22,6 @@ pub mod model;
 mod pause;
 mod platform;
 mod pull;
-mod rate_limit;
-mod request;
 pub mod spec;
 mod stream;
 pub mod template;

@@ -19,7 +19,7 @@ use swarm_domain::text::url;
 use swarm_env::{AsyncTaskScope, Clock};
 
 use super::Error;
-use super::request::{connection_error, response_error, send};
+use super::docker::request::{connection_error, response_error, send};
 
 /// Maximum number of bytes of a progress line that are read; a normal line has a few hundred.
 const MAX_LINE_BYTES: usize = 1 << 20;

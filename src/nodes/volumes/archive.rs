@@ -1,5 +1,8 @@
 //! A volume as a `tar` archive, with owners, permissions, links, devices, attributes and ACLs.
 
+mod pax;
+pub mod tar_reader;
+
 use std::ffi::OsStr;
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
@@ -8,10 +11,10 @@ use std::os::unix::fs::FileExt as _;
 use swarm_wire::node::{VolumeFile, VolumeFileKind as Kind};
 use tar::{Builder, EntryType, Header};
 
+use self::pax::{attribute_key, encode_record};
+use self::tar_reader::{DISK_USAGE_PREFIX, TarEntry, TarReader};
 use super::blocks::BLOCK_SIZE;
 use super::error::VolumeError;
-use super::pax::{attribute_key, encode_record};
-use super::tar_reader::{DISK_USAGE_PREFIX, TarEntry, TarReader};
 use super::tree::{OverwrittenPathKind, VolumeTree};
 
 /// Estimated disk space of one directory entry, without the file's content.

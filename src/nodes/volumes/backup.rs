@@ -7,6 +7,17 @@
 //!
 //! For a dump, the output of a command in the service's container is stored instead of the files.
 
+mod bucket;
+mod content;
+pub(crate) mod lookup;
+pub(crate) mod pack;
+pub(crate) mod presets;
+mod schedule;
+pub(crate) mod shell;
+mod side_files;
+mod stderr;
+pub(crate) mod storage;
+
 use std::io::Write;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
@@ -24,15 +35,15 @@ use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::volume_frame::Kind as Frame;
 use swarm_wire::node::{VolumeArchive, VolumeBackup};
 
-use super::content::{BackupContent, VolumeDirectoryIdentity, verify};
+use self::content::{BackupContent, VolumeDirectoryIdentity, verify};
+use self::pack::BackupDigestAndSize;
+use self::shell::{BackupCommand, ContainerForBackupCommand, shell_arguments, timeout_or};
+use self::side_files::BY_DEPLOYER;
+use self::storage::{BackupStorage, blocking, failed_at};
 use super::error::VolumeError;
 use super::inventory::disk_usage;
-use super::pack::BackupDigestAndSize;
-use super::restore_test::PendingTest;
+use super::restore::restore_test::PendingTest;
 use super::scratch::ScratchDirectoryPurpose;
-use super::shell::{BackupCommand, ContainerForBackupCommand, shell_arguments, timeout_or};
-use super::side_files::BY_DEPLOYER;
-use super::storage::{BackupStorage, blocking, failed_at};
 use super::tree::VolumeTree;
 use super::{VolumeManager, encoded};
 

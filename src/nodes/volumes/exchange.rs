@@ -93,7 +93,7 @@ impl VolumeManager {
         let root = self.runtime.create_volume(&name, &Labels::new()).await;
         let root = root?;
         let directory = directory.to_owned();
-        super::storage::blocking(&self.scope, move || {
+        super::backup::storage::blocking(&self.scope, move || {
             swap(&directory, &root)?;
             // Under its new name, the data is no longer a copy of another volume.
             if marker::read(&root).is_some_and(|it| it.kind != InactiveVolumeCopyKind::Incomplete) {

@@ -8,53 +8,31 @@
 //!
 //! A standby, incomplete or outdated copy of a volume has a [`marker`] file. Containers do not start on such a copy.
 
-mod archive;
+pub mod archive;
 mod backup;
 mod blocks;
-mod bucket;
-mod content;
-mod digest_cache;
 pub mod disk_space;
-mod dump;
 mod error;
 mod exchange;
-mod frame_relay;
 mod inventory;
 pub mod lineage;
-mod lookup;
-mod lost_engine;
 pub mod marker;
 mod monitor;
-mod pack;
 mod pause;
-mod pax;
-mod presets;
 mod restore;
-mod restore_attempts;
-mod restore_test;
-mod route;
-mod schedule;
 mod scratch;
 pub mod serial;
-mod shell;
-mod side_files;
 mod snapshot;
-mod source;
-mod staging;
 mod state;
-mod stderr;
-mod storage;
-pub mod tar_reader;
-mod target;
-mod test_server;
+mod transfer;
 mod tree;
-mod writer;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
+use backup::storage;
 use bytes::Bytes;
 use prost::Message as _;
 use swarm_domain::Timestamp;
@@ -69,18 +47,19 @@ use swarm_transport::{ManagerLink, Tunnel, TunnelError};
 use swarm_wire::node::volume_frame::Kind as Frame;
 use swarm_wire::node::{NeededImage, VolumeFrame, VolumeSource, VolumeTarget};
 use tokio::sync::{Mutex, Notify, mpsc};
+use transfer::staging;
 
 use self::blocks::BlockHasher;
-use self::digest_cache::VolumeDigestCache;
 pub use self::error::VolumeError;
-use self::frame_relay::TransferFrameRelay;
 pub use self::monitor::VolumeMonitor;
 pub use self::pause::ContainerPauser;
-use self::route::VolumeTransferPath;
-use self::source::VolumeCopySource;
 pub use self::state::{VolumeHost, VolumeInputs, VolumeState};
-use self::target::VolumeCopyTarget;
 use self::tree::VolumeTree;
+use transfer::digest_cache::VolumeDigestCache;
+use transfer::frame_relay::TransferFrameRelay;
+use transfer::route::VolumeTransferPath;
+use transfer::source::VolumeCopySource;
+use transfer::target::VolumeCopyTarget;
 
 /// Capacity of a volume transfer's message queue in each direction; a message has at most one MiB.
 const QUEUE_CAPACITY: usize = 4;

@@ -11,9 +11,9 @@ use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_env::{AsyncTaskScope, files};
 use swarm_runtime::Runtime;
 
+use super::backup::storage::failed_at;
 use super::error::VolumeError;
 use super::marker;
-use super::storage::failed_at;
 
 const LINEAGE_FILE: &str = "swarm-lineage";
 

@@ -17,10 +17,11 @@ use swarm_runtime::{ContainerCreationInput, Error, Runtime, spec};
 use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::{VolumeAdoption, VolumeSupersession};
 
+use super::backup::storage::blocking;
 use super::error::VolumeError;
-use super::storage::blocking;
+use super::transfer::staging;
 use super::tree::MARKER_FILE;
-use super::{VolumeManager, refused, staging};
+use super::{VolumeManager, refused};
 
 /// Maximum size that is read of the marker file, which marks a volume as a standby, incomplete or outdated copy. The
 /// limit is needed because a container may have put any file there.

@@ -1,6 +1,11 @@
 //! Restores a backup: it is unpacked next to the volume, and replaces the data once no container uses the volume. The
 //! previous data is kept as a separate volume.
 
+mod dump;
+pub(crate) mod restore_attempts;
+pub(crate) mod restore_test;
+mod test_server;
+
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -13,12 +18,12 @@ use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::volume_frame::Kind as Frame;
 use swarm_wire::node::{VolumeArchive, VolumeRestore};
 
+use super::backup::lookup::StoredBackup;
+use super::backup::storage::{blocking, failed_at};
 use super::disk_space::check_free_space;
 use super::error::VolumeError;
 use super::inventory::disk_usage;
-use super::lookup::StoredBackup;
 use super::scratch::{ScratchDirectoryPurpose, remove_all};
-use super::storage::{blocking, failed_at};
 use super::tree::VolumeTree;
 use super::{VolumeManager, encoded, marker, refused};
 

@@ -11,12 +11,12 @@ use swarm_wire::node::volume_frame::Kind as Frame;
 use swarm_wire::node::{VolumeEnd, VolumePass};
 use tokio::sync::mpsc;
 
+use super::backup::storage::{blocking, failed_at};
 use super::blocks::BlockHasher;
 use super::error::VolumeError;
 use super::pause::PausedContainers;
-use super::source::VolumeCopySource;
-use super::storage::{blocking, failed_at};
-use super::target::VolumeCopyTarget;
+use super::transfer::source::VolumeCopySource;
+use super::transfer::target::VolumeCopyTarget;
 use super::tree::VolumeTree;
 use super::{QUEUE_CAPACITY, VolumeLock, VolumeManager};
 

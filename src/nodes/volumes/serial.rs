@@ -16,9 +16,9 @@ use swarm_env::{AsyncTaskScope, files};
 use swarm_runtime::{Error, Runtime};
 use tokio::sync::watch;
 
+use super::backup::storage::failed_at;
 use super::error::VolumeError;
 use super::marker;
-use super::storage::failed_at;
 
 fn path(root: &Path) -> PathBuf {
     root.with_file_name("swarm-serial")

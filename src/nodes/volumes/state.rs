@@ -14,11 +14,11 @@ use swarm_domain::{AssignmentSet, TaskId};
 use swarm_wire::node::NeededImage;
 use tokio::sync::watch;
 
-use super::digest_cache::DigestCaches;
-use super::lost_engine::SentVolumes;
 use super::pause::ContainerPauses;
-use super::restore_attempts::RestorePassphrases;
-use super::restore_test::RestoreTests;
+use super::restore::restore_attempts::RestorePassphrases;
+use super::restore::restore_test::RestoreTests;
+use super::transfer::digest_cache::DigestCaches;
+use super::transfer::lost_engine::SentVolumes;
 
 #[derive(Debug, Default)]
 pub struct VolumeState {

@@ -16,10 +16,10 @@ use swarm_wire::node::{VolumeEnd, VolumeFile, VolumeFileKind, VolumePass, Volume
 use tokio::sync::mpsc;
 
 use super::blocks::{BLOCK_SIZE, BlockHasher};
-use super::digest_cache::{CachedFileDigests, DigestCaches, VolumeDigestCache};
 use super::marker;
-use super::source::VolumeCopySource;
-use super::target::VolumeCopyTarget;
+use super::transfer::digest_cache::{CachedFileDigests, DigestCaches, VolumeDigestCache};
+use super::transfer::source::VolumeCopySource;
+use super::transfer::target::VolumeCopyTarget;
 use super::tree::{MARKER_FILE, OverwrittenPathKind, VolumeTree};
 
 fn tree(root: &Path) -> VolumeTree {

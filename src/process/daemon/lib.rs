@@ -26,7 +26,8 @@ use sd_notify::NotifyState;
 use swarm_env::{
     AsyncTaskScope, Env, Failpoints, FileSystemStorage, ForwardProxySettings, InjectedFaults, files,
 };
-use swarm_node::{ShutdownKind, alarm_reports, container_api, logs, remote_api};
+use swarm_node::manager::remote_api;
+use swarm_node::{ShutdownKind, alarm_reports, container_api, logs};
 use swarm_stack_job::StackJobProcessRunner;
 
 use settings::Settings;

@@ -1,5 +1,7 @@
 //! Parses address options as users write them: empty, an IP address or an interface name, with or without a port.
 
+mod address_change;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 

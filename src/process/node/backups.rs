@@ -8,6 +8,7 @@
 //! schedule writes its own backups, staggered with the others, so the loss of a leader stops none. A failed backup is
 //! reported and retried. `plan` decides when a backup is due.
 
+pub(crate) mod backup_verification;
 mod plan;
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

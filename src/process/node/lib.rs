@@ -5,36 +5,25 @@
 //! `container_api` connect the API to the components that currently run.
 
 mod address;
-mod address_change;
 pub mod alarm_reports;
 mod api_tunnel;
 mod attachments;
-mod backup_verification;
 mod backups;
-pub mod bootstrap;
 pub mod container_api;
 pub mod engine_swarm_mode;
-mod group;
-mod join;
 mod keyring;
-mod locked;
 pub mod logs;
-mod manager;
-pub mod manager_services;
-mod membership;
+pub mod manager;
+pub mod membership;
 mod node_control;
-mod record;
 mod recover;
-pub mod remote_api;
 pub mod resources;
-mod resume;
-mod role;
 mod settings;
 mod trust;
 mod vitals;
 mod worker;
 
-pub use backup_verification::{VerifiedBackup, verify_backup};
+pub use backups::backup_verification::{VerifiedBackup, verify_backup};
 pub use container_api::relay;
 pub use membership::{NodeHandle, start};
 pub use settings::BackupSchedule;

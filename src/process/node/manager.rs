@@ -1,5 +1,8 @@
 //! The manager components of a node: the Raft replica, the leader's control loops, agent sessions and certificates.
 
+pub mod manager_services;
+pub mod remote_api;
+
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,10 +22,10 @@ use swarm_transport::{ManagerAddressOverride, ManagerChannelPool, TrafficClass};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use self::manager_services::ManagerServices;
 use super::backups::BackupScheduler;
 use super::keyring::Keyring;
-use super::manager_services::{self, ManagerServices};
-use super::record::MembershipRecord;
+use super::membership::record::MembershipRecord;
 use super::settings::BackupSchedule;
 
 /// How long a manager's async tasks may take to stop.

@@ -3,7 +3,14 @@
 //! Only one change runs at a time: [`NodeHandle`] points to state behind a lock that is held for the whole change. Data
 //! that the API must return without waiting for that lock (`GET /info`) is published in watch channels.
 
+pub mod bootstrap;
+pub(crate) mod group;
+mod join;
 mod leave;
+mod locked;
+pub(crate) mod record;
+pub(crate) mod resume;
+mod role;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,13 +32,13 @@ use swarm_transport::{
     CertificateRenewal, GrpcManagerLink, ManagerAddressOverride, ManagerChannelPool, RenewalRequest,
 };
 
-use super::group::RaftMembershipClient;
+use self::group::RaftMembershipClient;
+use self::locked::{DeferredManagerConnection, LockedNode};
+use self::record::MembershipRecord;
+use self::resume::is_transient;
 use super::keyring::Keyring;
-use super::locked::{DeferredManagerConnection, LockedNode};
+use super::manager::remote_api::RemoteApiPortHandle;
 use super::manager::{ManagerStartMode, RunningManager};
-use super::record::MembershipRecord;
-use super::remote_api::RemoteApiPortHandle;
-use super::resume::is_transient;
 use super::settings::NodeSettings;
 use super::vitals::NodeHealthSources;
 use super::worker::{self, RunningWorker, ShutdownKind};

@@ -29,11 +29,11 @@ use tokio::io::DuplexStream;
 use tokio::sync::MutexGuard;
 
 use super::address;
-use super::bootstrap::{self, NewClusterParameters};
-use super::group::RaftMembershipClient;
 use super::manager::{self, ManagerStartMode};
+use super::membership::bootstrap::{self, NewClusterParameters};
+use super::membership::group::RaftMembershipClient;
+use super::membership::record::MembershipRecord;
 use super::membership::{NodeHandle, NodeMembershipState, RunningNode, internal};
-use super::record::MembershipRecord;
 
 impl NodeControl for NodeHandle {
     fn state(&self) -> LocalNodeInfo {
@@ -343,7 +343,7 @@ impl NodeControlWithHttp for NodeHandle {
         address: &'a str,
         payload: &'a AlertPayload,
     ) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(swarm_transport::deliver_alert(&self.inner.env, address, payload))
+        Box::pin(swarm_controllers::deliver_alert(&self.inner.env, address, payload))
     }
 
     fn request_admission_webhook<'a>(

@@ -29,9 +29,9 @@ use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
 use super::address::{self, AdvertisedAddress};
 use super::manager::{ManagerStartMode, RecoveryInitialState};
+use super::membership::record::MembershipRecord;
+use super::membership::resume::is_transient;
 use super::membership::{NodeHandle, NodeMembershipState, RunningNode, internal};
-use super::record::MembershipRecord;
-use super::resume::is_transient;
 use super::worker::RunningWorker;
 
 /// The advice for a node from which nothing can be recovered.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use swarm_domain::node::usage::{DataDirectoryKind, DirectoryDiskSpace, Disk};
 use swarm_env::HostInfo;
 use swarm_health::DataDiskFreeSpace;
-use swarm_health::shortage::{HostResource, HostResourceReading, Shortages};
+use swarm_health::nodes::shortage::{HostResource, HostResourceReading, Shortages};
 
 use super::alarm_reports::POLL_INTERVAL;
 use super::membership::NodeHandle;

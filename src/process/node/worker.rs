@@ -21,7 +21,7 @@ use swarm_runtime::Runtime;
 use swarm_transport::ManagerLink;
 use tokio::sync::{mpsc, watch};
 
-use super::record::MembershipRecord;
+use super::membership::record::MembershipRecord;
 use super::settings::NodeSettings;
 
 /// How long a worker's async tasks may take to stop.

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use swarm_api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
-use swarm_api_types::stack_jobs::StackJobEvent;
+use swarm_api_types::stacks::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
+use swarm_api_types::stacks::stack_jobs::StackJobEvent;
 use swarm_client::stack::job::checkout::deploy_checkout;
 
 use super::protocol::{GitJobDeploy, GitJobReport, GitJobRequest, write_line};

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use swarm_api_types::git_sources::CheckoutDeployResult;
-use swarm_api_types::stack_jobs::StackJobEvent;
-use swarm_app::git_sources::job::{GitDeployJob, GitDeployOutcome, GitJobRunner, GitRemote};
-use swarm_app::git_sources::output::GitDeployOutput;
+use swarm_api_types::stacks::git_sources::CheckoutDeployResult;
+use swarm_api_types::stacks::stack_jobs::StackJobEvent;
+use swarm_app::stacks::git_sources::job::{
+    GitDeployJob, GitDeployOutcome, GitJobRunner, GitRemote,
+};
+use swarm_app::stacks::git_sources::output::GitDeployOutput;
 use swarm_domain::git_source::GitCommit;
 use swarm_env::files;
 

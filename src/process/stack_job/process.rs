@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-use swarm_api_types::stack_jobs::StackJobEvent;
+use swarm_api_types::stacks::stack_jobs::StackJobEvent;
 use swarm_client::stack::job;
 
 use super::protocol::{GitJobReport, StackJobRequest, write_line};

@@ -4,8 +4,8 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use swarm_api_types::git_sources::CheckoutDeployResult;
-use swarm_api_types::stack_jobs::StackJob;
+use swarm_api_types::stacks::git_sources::CheckoutDeployResult;
+use swarm_api_types::stacks::stack_jobs::StackJob;
 use swarm_domain::git_source::{GitCommit, GitSourceSpec, UnfinishedDeploys};
 
 /// The work of one stack job.

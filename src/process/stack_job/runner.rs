@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use swarm_api::{RemoteApi, StackJobCaller, StackJobRunner};
-use swarm_api_types::stack_jobs::{StackJob, StackJobEvent};
+use swarm_api_types::stacks::stack_jobs::{StackJob, StackJobEvent};
 use swarm_env::process::ProcessGroupGuard;
 use swarm_env::{Env, files};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};

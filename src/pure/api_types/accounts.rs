@@ -1,5 +1,8 @@
 //! The bodies of the routes below `/x/v1/users` and `/x/v1/providers`. Times are in RFC 3339 format.
 
+pub mod browser;
+pub mod login;
+
 use serde::{Deserialize, Serialize};
 use swarm_domain::access::{ClaimGrant, KeyKind, RoleGrant};
 

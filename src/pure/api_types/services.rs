@@ -1,6 +1,10 @@
 //! The bodies of the routes that import, place, reach and update services: capacity, placement, rebalancing, port forwarding
 //! and registry credentials. The body of the autoscaling route is the policy of `domain`.
 
+pub mod one_off;
+pub mod service_actions;
+pub mod service_detail;
+
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 

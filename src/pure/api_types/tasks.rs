@@ -1,5 +1,7 @@
 //! The responses of `GET /x/v1/tasks/{id}` and `GET /x/v1/tasks/{id}/containers`. Times are in RFC 3339 format.
 
+pub mod terminal;
+
 use serde::Serialize;
 use swarm_domain::TaskState;
 use swarm_domain::container::MountKind;

@@ -1,7 +1,7 @@
 //! Cluster volumes: storage that a CSI plugin provisions, and attaches to the nodes of the tasks that mount it.
 //!
 //! The record of a volume lists its attachments and the tasks that may be using each of them. The planner adds and releases
-//! both (`planner/cluster_volumes`). The leader makes the CSI calls that follow from the record
+//! both (`planner/volumes/cluster_volumes`). The leader makes the CSI calls that follow from the record
 //! (`state/cluster_volumes/operations`). Node-local volumes and their claims are in `domain/volume`.
 
 pub mod csi;

@@ -2,6 +2,8 @@
 //!
 //! The standard library compiles a whole sort for each comparison closure, and for each iterator that is collected into a map.
 
+pub mod table;
+
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 

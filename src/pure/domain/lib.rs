@@ -15,20 +15,17 @@ pub mod collections;
 pub mod container;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixtures;
-pub mod from_json;
 pub mod git_source;
 pub mod id;
 pub mod labels;
 pub mod meta;
 pub mod network;
 pub mod node;
-mod released_names;
-mod released_paths;
+mod released;
 pub mod route;
 pub mod secret;
 pub mod service;
 pub mod stack;
-pub mod table;
 pub mod task;
 pub mod text;
 pub mod validate;
@@ -38,6 +35,7 @@ pub use admission::SpecPolicy;
 pub use cluster::Cluster;
 pub use cluster::format::Format;
 pub use cluster::unlock::{Autolock, UnlockKey};
+pub use collections::table::Table;
 pub use id::{
     ClaimId, ClusterId, ClusterImageId, ClusterVolumeId, ConfigId, GitSourceId, NetworkId, NodeId,
     RaftId, RequestId, SecretId, ServiceId, SessionId, StackContentId, StackId, TaskId,
@@ -46,10 +44,9 @@ pub use meta::{Extra, Labels, Meta, Nanos, Position, Revision, Timestamp};
 pub use network::{Network, NetworkNode};
 pub use node::Node;
 pub use node::assignment::AssignmentSet;
-pub use released_paths::*;
+pub use released::paths::*;
 pub use secret::{Config, Secret};
 pub use service::{Service, ServiceSpec, SpecVersion};
-pub use table::Table;
 pub use task::condition::TaskCondition;
 pub use task::{Task, TaskState, TaskStatus};
 pub use volume::claim::VolumeClaim;

@@ -4,6 +4,7 @@
 pub mod advice;
 pub mod base64;
 pub mod duration;
+pub mod from_json;
 pub mod hex;
 pub mod media_type;
 pub mod pattern;

@@ -15,7 +15,7 @@ use swarm_state::references::removal_command;
 use super::facts::{
     CertificateValidity, HealthInputs, LocalNodeStatus, NodeLifecyclePhase, name_of,
 };
-use super::quorum;
+use super::nodes::quorum;
 
 /// How far a node's clock may lag behind the latest timestamp in the replicated state. The limit is well below the hour
 /// by which certificates are backdated, and more than a machine without time synchronisation drifts in weeks.
@@ -212,32 +212,34 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     let mut found = local_alarms(facts);
     if let Some(state) = facts.state {
         found.extend(state.nodes.values().flat_map(|node| super::nodes::alarms(node, facts.now)));
-        found.extend(state.nodes.values().filter_map(|node| super::votes::alarm(state, node)));
-        found.extend(super::holds::alarm(state, facts.now));
-        found.extend(super::data::alarms(state));
-        found.extend(super::copies::alarms(state, facts.now, &facts.local.time_zones));
-        found.extend(super::failover::alarms(state, facts.now));
-        found.extend(super::jobs::alarms(state, facts.now, &facts.local.time_zones));
+        found.extend(
+            state.nodes.values().filter_map(|node| super::nodes::votes::alarm(state, node)),
+        );
+        found.extend(super::nodes::holds::alarm(state, facts.now));
+        found.extend(super::volumes::data::alarms(state));
+        found.extend(super::volumes::copies::alarms(state, facts.now, &facts.local.time_zones));
+        found.extend(super::volumes::failover::alarms(state, facts.now));
+        found.extend(super::services::jobs::alarms(state, facts.now, &facts.local.time_zones));
         found.extend(super::git_sources::alarms(state));
         found.extend(even_managers(state));
-        found.extend(super::registries::alarms(state));
+        found.extend(super::images::registries::alarms(state));
         found.extend(super::routes::alarms(state, facts.now));
-        found.extend(super::backends::alarms(state));
+        found.extend(super::routes::backends::alarms(state));
         found.extend(super::responses::outage::alarms(state));
-        found.extend(super::overlay::alarms(state));
-        found.extend(super::ingress::alarms(state));
-        found.extend(super::web_ports::alarms(state));
-        found.extend(super::route_conflicts::alarms(state));
+        found.extend(super::nodes::overlay::alarms(state));
+        found.extend(super::routes::ingress::alarms(state));
+        found.extend(super::routes::web_ports::alarms(state));
+        found.extend(super::routes::route_conflicts::alarms(state));
         found.extend(rotation(state));
         found.extend(super::accounts::suspension_alarm(state));
         found.extend(state.cluster.iter().flat_map(|cluster| super::alerts::alarms(cluster)));
         found.extend(state.cluster.iter().flat_map(|it| super::notifications::alarms(it)));
-        found.extend(super::image_volumes::alarms(state));
-        found.extend(super::unmounted_data::alarms(state));
-        found.extend(super::cluster_images::alarms(state));
-        found.extend(super::cluster_volumes::alarms(state));
+        found.extend(super::volumes::image_volumes::alarms(state));
+        found.extend(super::volumes::unmounted_data::alarms(state));
+        found.extend(super::images::cluster_images::alarms(state));
+        found.extend(super::volumes::cluster_volumes::alarms(state));
         let others = state.nodes.values().filter(|node| Some(node.id) != facts.local.node);
-        others.for_each(|node| found.extend(super::reported::of_node(node)));
+        others.for_each(|node| found.extend(super::nodes::reported::of_node(node)));
     }
     found.dyn_sort();
     found.dedup_by(|a, b| (a.name, &a.subject) == (b.name, &b.subject));
@@ -324,11 +326,15 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     if let Some(text) = local.certificate.and_then(|valid| certificate_problem(valid, *now)) {
         alarm(AlarmName::CertificateExpiring, text);
     }
-    let conditions = [super::disks::condition, super::votes::old_disk, super::socket_mounts::stale];
+    let conditions = [
+        super::nodes::disks::condition,
+        super::nodes::votes::old_disk,
+        super::services::socket_mounts::stale,
+    ];
     for (name, text) in conditions.into_iter().filter_map(|condition| condition(local)) {
         alarm(name, text);
     }
-    if let Some(text) = super::disks::large_logs(local) {
+    if let Some(text) = super::nodes::disks::large_logs(local) {
         alarm(AlarmName::LogLarge, text);
     }
     if local.is_engine_in_swarm_mode {

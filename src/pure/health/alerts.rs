@@ -18,8 +18,8 @@ use swarm_state::State;
 
 use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
-use super::reasons::join;
-use super::reported;
+use super::nodes::reported;
+use super::services::reasons::join;
 use super::services::{crash_loop, service_health_at};
 
 /// The maximum number of alerts that fire at a time; more would add no information.

@@ -8,7 +8,7 @@ use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::{Format, NodeId, Timestamp};
 use swarm_state::State;
 
-use super::quorum::SelfFencingTasks;
+use super::nodes::quorum::SelfFencingTasks;
 
 /// A snapshot of everything that this node's health checks evaluate.
 #[derive(Clone, Copy, Debug)]

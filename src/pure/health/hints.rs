@@ -7,8 +7,8 @@ use swarm_domain::service::update_cause::RollbackOrigin;
 use swarm_domain::{Service, ServiceId};
 use swarm_state::State;
 
-use super::backends;
 use super::images::LocalImageIndex;
+use super::routes::backends;
 
 /// The category of a hint (advice in the health report). The report limits the number of hints per category, so that a
 /// frequent one does not hide the others.
@@ -36,7 +36,7 @@ pub(super) struct ServiceHints<'a> {
 impl<'a> ServiceHints<'a> {
     pub(super) fn new(state: &'a State) -> Self {
         let with_backend_failure = backends::with_lasting_failure(state);
-        let waiting_drains = super::drains::budget_hints(state);
+        let waiting_drains = super::services::drains::budget_hints(state);
         Self { state, images: LocalImageIndex::new(state), with_backend_failure, waiting_drains }
     }
 
@@ -53,7 +53,7 @@ impl<'a> ServiceHints<'a> {
             (StatusHintKind::DifferentImages, self.images.different_images(service)),
             (StatusHintKind::StoppedSlots, stopped_slots(service)),
             (StatusHintKind::WaitingDrain, self.waiting_drains.get(&service.id).cloned()),
-            (StatusHintKind::Uneven, super::balance::uneven(self.state, service)),
+            (StatusHintKind::Uneven, super::services::balance::uneven(self.state, service)),
         ];
         hints.into_iter().filter_map(|(kind, text)| Some((kind, text?))).collect()
     }

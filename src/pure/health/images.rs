@@ -1,5 +1,8 @@
 //! Hints about locally built images that no registry has: each node runs its own image of that name.
 
+pub(crate) mod cluster_images;
+pub mod registries;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,5 +1,14 @@
 //! The alarms about single nodes.
 
+pub(crate) mod disks;
+pub(crate) mod holds;
+pub mod overlay;
+pub(crate) mod quorum;
+pub(crate) mod reported;
+pub mod shortage;
+pub(crate) mod tunnels;
+pub(crate) mod votes;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -9,11 +18,10 @@ use swarm_domain::text::advice::CommandHost::ThatNode;
 use swarm_domain::{Format, Timestamp};
 use swarm_state::references::removal_command;
 
+use self::tunnels::connectivity_alarm;
 use super::alarm::{Alarm, AlarmName, local_alarms};
 use super::facts::{HealthInputs, name_of};
-use super::reported;
 use super::tracker::RaisedAlarm;
-use super::tunnels::connectivity_alarm;
 
 /// How long the alarm for a node that returned with an expired certificate stays active.
 const NODE_RETURNED_ALARM_TTL: Duration = Duration::from_secs(24 * 3600);
@@ -38,7 +46,7 @@ pub fn raised_alarms_of_node(
     node: &Node,
 ) -> Vec<RaisedAlarm> {
     let mut own: Vec<Alarm> = alarms(node, facts.now).collect();
-    own.extend(facts.state.and_then(|state| super::votes::alarm(state, node)));
+    own.extend(facts.state.and_then(|state| self::votes::alarm(state, node)));
     if facts.local.node == Some(node.id) {
         own.extend(local_alarms(facts));
     } else {
@@ -86,7 +94,7 @@ fn node_status_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
         return Some(Alarm { name: AlarmName::ManagerUnreachable, subject, text });
     }
     if is_down {
-        let tasks = match super::holds::active_hold(node, now) {
+        let tasks = match self::holds::active_hold(node, now) {
             Some(hold) => format!("its tasks are rescheduled at {}", hold.until.brief()),
             None => "its tasks are rescheduled to other nodes".to_owned(),
         };

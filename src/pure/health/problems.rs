@@ -18,14 +18,14 @@ pub use self::causes::{Cause, NodeFault};
 pub(crate) use self::reinstalled::ready_nodes_named;
 pub(crate) use self::wording::{activate, title, title_of_alarm};
 use super::alarm::{Alarm, Severity};
-use super::data::unavailable::UnavailableVolume;
 use super::facts::HealthInputs;
-use super::reasons::{ReasonKind, join};
 use super::report::{ClusterSummary, MAX_LISTED_SERVICES};
 use super::responses::outage;
 use super::services::ServiceHealth;
-use super::task_failures::check_output;
+use super::services::reasons::{ReasonKind, join};
+use super::services::task_failures::check_output;
 use super::tracker::RaisedAlarm;
+use super::volumes::data::unavailable::UnavailableVolume;
 
 /// One cause, with everything that follows from it and the ways to resolve it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,7 +168,7 @@ impl Grouping<'_> {
     fn add_missing_leader(&mut self) {
         let outlook = self.cluster.map(|summary| summary.self_fencing.outlook());
         let texts = [Some(wording::NO_CHANGES.to_owned()), outlook].into_iter().flatten();
-        let remedies = super::quorum::remedies(self.facts);
+        let remedies = super::nodes::quorum::remedies(self.facts);
         let problem = self.problem(Cause::NoLeader, Some(Severity::Critical));
         problem.findings.extend(texts.map(|text| Finding { text, service: None, alarm: None }));
         problem.remedies = remedies;

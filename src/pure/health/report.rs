@@ -13,13 +13,13 @@ use swarm_state::State;
 
 use super::facts::{HealthInputs, NodeLifecyclePhase, name_of};
 use super::hints::{ServiceHints, StatusHintKind};
+use super::nodes::quorum::SelfFencingTasks;
+use super::nodes::tunnels::encryption;
 use super::problems::{self, Problem};
-use super::quorum::SelfFencingTasks;
-use super::reasons::{ReasonKind, diagnose};
-use super::route_findings::RouteDiagnostics;
+use super::routes::route_findings::RouteDiagnostics;
 use super::services::ServiceHealth;
+use super::services::reasons::{ReasonKind, diagnose};
 use super::tracker::RaisedAlarm;
-use super::tunnels::encryption;
 
 /// The maximum number of services that the report lists by name; the others are only counted.
 pub(super) const MAX_LISTED_SERVICES: usize = 10;
@@ -124,9 +124,9 @@ pub fn report(facts: &HealthInputs<'_>, raised: &[RaisedAlarm]) -> HealthReport 
         summary.encryption = encryption(state);
         let former_managers = state.cluster.iter().flat_map(|it| &it.spec.former_managers);
         summary.hints.extend(former_managers.map(former_manager_hint));
-        summary.hints.extend(super::lineage::hints(state));
-        summary.hints.extend(super::socket_mounts::hint(state));
-        summary.hints.extend(super::socket_mounts::pending_role_hint(state));
+        summary.hints.extend(super::volumes::lineage::hints(state));
+        summary.hints.extend(super::services::socket_mounts::hint(state));
+        summary.hints.extend(super::services::socket_mounts::pending_role_hint(state));
         let expiring_keys = super::accounts::expiry_warnings(state, facts.now);
         summary
             .hints

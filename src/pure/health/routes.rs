@@ -1,5 +1,12 @@
 //! The status of the reverse proxy's routes: their backends, certificates and ports.
 
+pub mod backends;
+mod dashboard_route;
+pub(crate) mod ingress;
+pub(crate) mod route_conflicts;
+pub(crate) mod route_findings;
+pub(crate) mod web_ports;
+
 use swarm_domain::Timestamp;
 use swarm_domain::certificate::{CertificateProgress, CertificateState, StoredAcmeRecordKind};
 use swarm_domain::node::Reachability;
@@ -65,8 +72,8 @@ pub fn routes(state: &State, now: Timestamp) -> (Vec<RouteStatus>, Vec<RouteDiag
         drops_route: true,
     }));
     notes.extend(canaries_without_primary(state));
-    notes.extend(super::web_ports::notes(state));
-    notes.extend(super::dashboard_route::notes(state));
+    notes.extend(self::web_ports::notes(state));
+    notes.extend(self::dashboard_route::notes(state));
     (rows.collect(), notes)
 }
 

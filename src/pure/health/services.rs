@@ -1,5 +1,15 @@
 //! Checks whether a service is in its desired state, and advises what to do if it is not.
 
+pub(crate) mod balance;
+pub mod canary_promotion;
+pub(crate) mod drains;
+pub(crate) mod jobs;
+pub mod progress;
+pub mod reasons;
+pub(crate) mod socket_mounts;
+pub mod task_failures;
+pub(crate) mod workers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,9 +24,9 @@ use swarm_state::State;
 use swarm_state::network::silent_nodes::ReachedSilentNodes;
 use swarm_state::volumes::group::{VolumeGroupMember, refusal_to_run};
 
-use super::progress::progress_with_slots;
-use super::reasons::{Reason, ReasonKind, join};
-use super::workers::{has_finished_run, slots_between_runs};
+use self::progress::progress_with_slots;
+use self::reasons::{Reason, ReasonKind, join};
+use self::workers::{has_finished_run, slots_between_runs};
 
 /// A new task that is not running after this time counts as blocking its update; pulling large
 /// images takes a while.

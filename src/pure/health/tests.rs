@@ -16,8 +16,8 @@ use swarm_state::fixtures::{
 };
 use swarm_state::{Precondition, State};
 
-use super::reasons::{Reason, ReasonKind};
 use super::report::{DataFormatUpgrade, DataFormatUpgradeBlocker};
+use super::services::reasons::{Reason, ReasonKind};
 use super::services::service_health;
 use super::*;
 

@@ -1,5 +1,13 @@
 //! The volumes of all nodes: whose data they hold, and whether it can be used.
 
+pub(crate) mod cluster_volumes;
+pub(crate) mod copies;
+pub mod data;
+pub(crate) mod failover;
+pub(crate) mod image_volumes;
+pub mod lineage;
+pub(crate) mod unmounted_data;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

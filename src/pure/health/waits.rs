@@ -15,10 +15,11 @@ use swarm_state::volumes::placement::VolumePlacementError;
 use swarm_state::volumes::placer::VolumePlacementResolver;
 
 use super::alarm::AlarmName;
-use super::failover::FailoverOutlook;
-use super::progress::{is_counted, progress};
+use super::nodes::holds;
+use super::services::progress::{is_counted, progress};
 use super::services::{lost_task_note, waits_for_admin};
-use super::{data, holds};
+use super::volumes::data;
+use super::volumes::failover::FailoverOutlook;
 
 /// For how long a node that is down is expected to be rebooting.
 const REBOOT_TIME: Duration = Duration::from_secs(5 * 60);

@@ -8,8 +8,8 @@ use swarm_domain::node::Availability;
 use swarm_domain::{Network, Node, NodeId, ServiceId, SpecVersion, Timestamp};
 use swarm_state::{Event, EventKind, Object, ObjectKey, View};
 
-use super::fencing_exemptions::changes_eligibility;
 use super::idle::IdleServiceDetector;
+use super::nodes::fencing_exemptions::changes_eligibility;
 use super::pass::{NodeSummary, PlanningPass};
 use super::service_plan::ServicePlan;
 
@@ -226,7 +226,7 @@ fn services(pass: &PlanningPass<'_>, set: &DirtySet) -> BTreeSet<ServiceId> {
     let mut nodes = set.nodes.clone();
     nodes.extend(pass.nodes.edited().map(|node| node.id));
     nodes.extend(pass.deleted_nodes.iter().map(|(id, _)| *id));
-    nodes.extend(super::liveness::nodes_to_orphan(pass));
+    nodes.extend(super::nodes::liveness::nodes_to_orphan(pass));
     let reaches_silent_node = |node: &NodeSummary| node.responding_probes.is_some_and(|it| it > 0);
     if !pass.deleted_nodes.is_empty() || pass.nodes.summaries().iter().any(reaches_silent_node) {
         // A node's probes count only while it is up. Any change may end the wait of an update, a move or a drain.

@@ -11,10 +11,10 @@ use swarm_domain::service::versions::ServiceVersionHealth;
 use swarm_domain::service::{EndpointMode, UpdateState, VersionNumber};
 use swarm_domain::{Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState};
 
-use super::data::has_volumes;
+use super::networks::publish;
+use super::pass::sorted_cursor::SortedCursor;
 use super::pass::{NodeSummary, PlanningPass};
-use super::publish;
-use super::sorted_cursor::SortedCursor;
+use super::volumes::data::has_volumes;
 
 type SpecVersionRows<'a> =
     dyn Iterator<Item = (&'a (ServiceId, VersionNumber), &'a Arc<SpecVersion>)> + 'a;
@@ -70,7 +70,7 @@ impl<'a> IdleServiceDetector<'a> {
             && spec.replicas() == Some(count)
             && versions == 1 + usize::from(service.previous.is_some())
             && !is_constrained(spec)
-            && !super::fencing_exemptions::concerns(spec)
+            && !super::nodes::fencing_exemptions::concerns(spec)
             && !has_volumes(pass, service, spec)
             && is_update_over(service)
             && has_addresses(pass, service, spec)

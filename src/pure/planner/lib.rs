@@ -17,65 +17,36 @@
 //!
 //! The crate is pure: no async, no clock, no randomness. Ids come from `LeaderObservations::seed`.
 
-mod addresses;
-mod allocate;
-mod attachment;
-mod claims;
-mod cluster_volumes;
-mod cron;
-mod data;
-mod degraded;
 mod dirty;
-mod disruption;
-mod drain;
 mod facts;
-mod fallback;
-mod fence;
-mod fencing_exemptions;
 mod format;
-mod gateways;
-mod global;
-mod holds;
 mod idle;
-mod ids;
-mod instances;
-mod job;
-mod liveness;
-mod membership;
-mod moves;
+mod modes;
 mod networks;
-mod node_loss;
-mod one_off;
+mod nodes;
 mod pass;
-mod prefetch;
 mod preview;
-mod publish;
-mod reap;
-mod rejoin;
-mod replicated;
-mod restart;
-mod restart_order;
-mod retained_failures;
 mod rotation;
 mod scale;
 mod schedule;
-mod service_index;
 mod service_plan;
-mod slot_commands;
-mod sorted_cursor;
-mod task_usage;
+mod slots;
 mod update;
-mod update_slots;
-mod vacancies;
-mod version_health;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 pub use dirty::{DirtySet, ObjectsToReplan};
+use modes::{attachment, global, instances, job, one_off, replicated};
+use networks::{allocate, gateways, publish};
+use nodes::{
+    degraded, disruption, drain, fence, fencing_exemptions, liveness, membership, node_loss, rejoin,
+};
 use pass::{PlannerCache, PlanningPass};
 pub use preview::preview_node_update;
+use slots::{moves, reap, restart, slot_commands, vacancies};
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::node::usage::Usage;
 use swarm_domain::service::autoscale::ServiceUsage;
@@ -83,6 +54,8 @@ use swarm_domain::service::instance::InstanceHealthCheckReport;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::{Format, NodeId, RaftId, Revision, ServiceId, Timestamp};
 use swarm_state::{Change, ObjectKey, View};
+use update::{fallback, version_health};
+use volumes::{claims, cluster_volumes};
 
 use service_plan::ServicePlan;
 

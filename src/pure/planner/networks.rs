@@ -1,5 +1,10 @@
 //! Deletes removed networks when the last task and the last service have left them.
 
+pub(crate) mod addresses;
+pub(crate) mod allocate;
+pub(crate) mod gateways;
+pub(crate) mod publish;
+
 use std::collections::BTreeSet;
 
 use swarm_domain::{Network, ServiceId, TaskId};

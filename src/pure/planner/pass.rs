@@ -5,8 +5,12 @@
 //! the cluster, spec versions, nodes and networks, then services, volume claims, cluster volumes, then gateways
 //! and tasks in the order in which the tasks were changed, then removals, with referring objects first.
 
+mod ids;
 mod nodes;
 mod object_size;
+pub(crate) mod service_index;
+pub(crate) mod sorted_cursor;
+pub(crate) mod task_usage;
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -27,16 +31,16 @@ use swarm_state::volumes::copies::VolumeOwnershipLookup;
 use swarm_state::volumes::placer::VolumePlacementResolver;
 use swarm_state::{Change, Object, ObjectKey, Precondition, View};
 
+use self::ids::IdGenerator;
 use self::nodes::NodeSummaryCache;
 pub(super) use self::nodes::{NodeSummary, PlannerNodeTable};
 use self::object_size::{size, task_size};
-use super::addresses::AddressAllocator;
-use super::claims::PlannedVolumeClaims;
-use super::ids::IdGenerator;
+use self::service_index::ServiceIndex;
+use self::task_usage::TaskUsageCache;
+use super::networks::addresses::AddressAllocator;
 use super::schedule::ReservedResources;
-use super::service_index::ServiceIndex;
 use super::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
-use super::task_usage::TaskUsageCache;
+use super::volumes::claims::PlannedVolumeClaims;
 use super::{LeaderObservations, ObjectsToReplan, Plan, RaftMembershipOrLeaderChange};
 
 /// The maximum estimated size of a batch of state changes. The sled database stores values of 128 KiB and more out of

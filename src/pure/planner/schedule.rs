@@ -37,7 +37,7 @@ pub(super) use usage::ReservedResources;
 use super::facts::SpecVersionSchedulingInfo;
 use super::pass::PlanningPass;
 use super::service_plan::{ServicePlan, TaskNodeBinding, TaskSummary};
-use super::update_slots::starts_first;
+use super::update::update_slots::starts_first;
 use volume_affinity::TaskVolumeAffinity;
 
 /// The number of recent failures of a service's tasks on a node at which the node is avoided (Docker: `maxFailures`).

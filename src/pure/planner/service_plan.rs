@@ -15,11 +15,11 @@ use swarm_domain::{
 };
 use swarm_state::ObjectKey;
 
-use super::data::{has_volumes, is_exclusive};
 use super::facts::SpecVersionSchedulingInfo;
-use super::fence::TasksPossiblyRunningOnLostNodes;
+use super::nodes::fence::TasksPossiblyRunningOnLostNodes;
 use super::pass::PlanningPass;
-use super::vacancies::UnfilledReplicaSlots;
+use super::slots::vacancies::UnfilledReplicaSlots;
+use super::volumes::data::{has_volumes, is_exclusive};
 
 /// The length of the longest status message that a new task gets.
 const STATUS_MESSAGE_CAPACITY: usize = 32;

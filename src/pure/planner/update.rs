@@ -13,7 +13,11 @@
 //! A one-shot task that exits with status 0 has not failed.
 
 mod failure_action;
+pub(crate) mod fallback;
+mod prefetch;
 mod server_errors;
+pub(crate) mod update_slots;
+pub(crate) mod version_health;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -30,18 +34,18 @@ use swarm_domain::{Task, TaskState, Timestamp};
 
 use self::failure_action::apply_failure_action;
 pub(super) use self::failure_action::{Failure, check_references_exist};
-use super::data::update_started_message;
-use super::degraded::waits_for_repair;
-use super::fallback::is_fallback_task;
-use super::node_loss::{self, works};
-use super::pass::PlanningPass;
-use super::prefetch::{SlotPrefetchState, prefetch_state};
-use super::restart::{has_stopping_task, initial_desired_state, next_attempt_time};
-use super::restart_order;
-use super::service_plan::{ServicePlan, ended_itself};
-use super::update_slots::{
+use self::fallback::is_fallback_task;
+use self::prefetch::{SlotPrefetchState, prefetch_state};
+use self::update_slots::{
     SlotUpdateState, classify_slots, has_served_long_enough, is_active, is_starting, policy,
 };
+use super::nodes::degraded::waits_for_repair;
+use super::nodes::node_loss::{self, works};
+use super::pass::PlanningPass;
+use super::service_plan::{ServicePlan, ended_itself};
+use super::slots::restart::{has_stopping_task, initial_desired_state, next_attempt_time};
+use super::slots::restart_order;
+use super::volumes::data::update_started_message;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     // A job has no tasks to replace: a changed job runs again.
@@ -99,7 +103,7 @@ fn retire_replaced(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slots: &
         let may_stop = !slot.has_protected_task(pass, plan);
         if may_stop && has_served_long_enough(pass, plan, &task) {
             retire(pass, plan, &slot.old);
-            super::drain::evict_leaving(pass, plan, &slot.leaving);
+            super::nodes::drain::evict_leaving(pass, plan, &slot.leaving);
         } else if may_stop && slot.needs_room(plan) {
             // A task that is still on a drained node is there because of its disruption budget.
             retire(pass, plan, &slot.old);

@@ -1,5 +1,6 @@
 //! Authorization of state changes: the single check that all changes by API users go through.
 
+mod authorship;
 mod backup_labels;
 mod by_label;
 mod canary;
@@ -8,6 +9,7 @@ mod cluster_volumes;
 mod exec;
 mod git_sources;
 mod network_rules;
+mod quota;
 mod retention;
 mod revocation;
 mod rollback;

@@ -12,10 +12,8 @@ mod apply;
 pub mod assignment;
 mod audit;
 mod audit_events;
-mod authorship;
 pub mod canary;
 mod change;
-mod claims;
 pub mod clock;
 pub mod cluster_volumes;
 #[cfg(any(test, feature = "test-util"))]
@@ -24,17 +22,13 @@ pub mod images;
 pub mod network;
 mod object;
 mod one_off;
-mod quota;
 pub mod references;
 mod rows;
 mod rules;
 pub mod scheduling;
-mod secret_and_config_consumers;
-mod secret_or_config;
-pub mod service_changes;
-mod set_values;
+mod secrets;
 pub mod spec_index;
-mod stack_history;
+pub mod stack_history;
 mod stack_settings;
 mod timing;
 mod view;
@@ -45,14 +39,14 @@ pub use crate::network::addresses::IpAddressOwner;
 pub use crate::network::policy::NetworkPolicyCheckResult;
 pub use crate::one_off::one_off_change_refusal;
 pub use crate::scheduling::builders::BuilderNode;
-pub use crate::secret_and_config_consumers::SecretOrConfigConsumer;
-pub use crate::secret_or_config::SecretOrConfig;
 pub use access::VolumeOperation;
 pub use apply::{CommandSequence, apply};
 pub use audit_events::changed_spec_fields;
 pub use change::{
     Change, Command, Event, EventKind, Object, ObjectKey, Outcome, Precondition, Rejection,
 };
+pub use secrets::secret_and_config_consumers::SecretOrConfigConsumer;
+pub use secrets::secret_or_config::SecretOrConfig;
 pub use stack_history::StackHistoryEdit;
 pub use view::View;
 

@@ -4,6 +4,7 @@ mod authors;
 mod edit;
 mod obstacles;
 mod secrets_and_configs;
+pub mod service_changes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,6 +3,7 @@
 //! Each rule is implemented once, here, so that the planner, the commands and the alarms agree: [`copies`] determines the
 //! current copy of a volume, [`placer`] the nodes on which a task may run, and [`group`] the volumes that move together.
 
+mod claims;
 pub mod copies;
 pub mod failover;
 mod faults;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use swarm_app::audit::AuditActor;
-use swarm_app::stack_history::{self, NewDeploy};
+use swarm_app::access::audit::AuditActor;
+use swarm_app::stacks::stack_history::{self, NewDeploy};
 use swarm_domain::git_source::{GitSourceStatus, UnfinishedDeploys};
 use swarm_domain::stack::{DeployOutcome, DeployProgress, DeploySource};
 

@@ -5,7 +5,7 @@ use swarm_domain::network::Subnet;
 use swarm_domain::node::{Availability, Membership as Part};
 use swarm_domain::secret::Sensitive;
 use swarm_domain::{Autolock, NetworkId};
-use swarm_node::bootstrap::{self, NewClusterParameters};
+use swarm_node::membership::bootstrap::{self, NewClusterParameters};
 
 use super::*;
 

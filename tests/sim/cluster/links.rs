@@ -12,7 +12,7 @@ use swarm_domain::{ClusterId, NodeId, RaftId};
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_identity::{NodeIdentity, RpcCallerRequirement};
 use swarm_leader::{LeaseError, LeaseRenewalGrpcService, LeaseTransport};
-use swarm_node::manager_services::ManagerServices;
+use swarm_node::manager::manager_services::ManagerServices;
 use swarm_raft::{PeerError, RaftPeer, Store};
 use swarm_transport::{
     AgentSessionStreams, ClusterMembershipLookup as _, LinkError, ManagerLink, MembershipStatus,

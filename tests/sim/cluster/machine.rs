@@ -14,7 +14,7 @@ use swarm_domain::cluster::timing::Timing;
 use swarm_domain::node::Role;
 use swarm_domain::{NodeId, RaftId, SpecPolicy};
 use swarm_env::{AsyncTaskScope, Clock, Env, InjectedFaults};
-use swarm_node::manager_services::{self, ManagerPeerConnections, ManagerServices};
+use swarm_node::manager::manager_services::{self, ManagerPeerConnections, ManagerServices};
 use swarm_raft::{CompactionPolicy, RaftMemberHandle};
 use tokio::runtime::{Builder, RngSeed, Runtime};
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use swarm_api_types::one_off::{CONTROL_STREAM, OneOffEvent, RunOneOffRequest, STDIN_STREAM};
+use swarm_api_types::services::one_off::{
+    CONTROL_STREAM, OneOffEvent, RunOneOffRequest, STDIN_STREAM,
+};
 use swarm_values::UsageError;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Mutex;

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use anyhow::{Context as _, bail};
-use swarm_api_types::one_off::TerminalSize;
+use swarm_api_types::services::one_off::TerminalSize;
 
 use super::RemoteExitStatus;
 use crate::os::{ResizeListener, TerminalMode, TerminalModeGuard, TerminationListener};

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use swarm_client::connection::tls::TlsEndpoint;
 use swarm_client::context::{ContextStore, StoredContext};
-use swarm_client::tls::TlsEndpoint;
 
 use super::parse_context_name;
 use crate::access::ContextArchive;

@@ -8,11 +8,11 @@ use http_body_util::{BodyExt as _, Either, Full, Limited};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use swarm_api_types::browser::{self, WEBSOCKET_SUBPROTOCOL};
+use swarm_api_types::accounts::browser::{self, WEBSOCKET_SUBPROTOCOL};
 use swarm_api_types::cluster_backups::PASSPHRASE_HEADER;
 use swarm_api_types::stacks::MAX_CHECK_BYTES;
 use swarm_client::Client;
-use swarm_client::forward::ForwardedResponseBody;
+use swarm_client::connection::forward::ForwardedResponseBody;
 
 use super::session::{DashboardSession, RequestDecision};
 use crate::os;

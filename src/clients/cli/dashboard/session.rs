@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, header};
-use swarm_api_types::browser;
+use swarm_api_types::accounts::browser;
 
 use crate::os;
 

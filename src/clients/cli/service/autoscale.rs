@@ -15,10 +15,10 @@ use swarm_domain::text::duration;
 use swarm_values::{UsageError, number};
 
 use crate::command_context::CommandContext;
+use crate::monitoring::top::total_usage;
 use crate::text::list::{FilterMatch, ListArgs, ListDefinition, ListQuery};
 use crate::text::rows::{OutputRow, TableLayout};
 use crate::text::units;
-use crate::top::total_usage;
 
 /// The arguments of `swarm service autoscale`, which sets, shows or removes a service's autoscaling policy.
 #[derive(Args, Clone, Debug)]

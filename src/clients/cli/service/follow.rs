@@ -13,12 +13,12 @@ use clap::Args;
 use futures::future::BoxFuture;
 use swarm_client::auth;
 use swarm_client::awaited_version::AwaitedVersion;
+use swarm_client::follow::progress::{self, ServiceProgress};
+use swarm_client::follow::task_output::TaskOutput;
 use swarm_client::follow::{
     AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceWait, describe_failure,
 };
 use swarm_client::observer::{ByteProgress, Observer};
-use swarm_client::progress::{self, ServiceProgress};
-use swarm_client::task_output::TaskOutput;
 use swarm_console::transfer_progress::ERASE_LINE;
 use swarm_domain::service::Mode;
 use swarm_domain::service::verdict::{Convergence, Verdict, VerdictCause, VerdictState};

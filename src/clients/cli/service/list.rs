@@ -12,7 +12,7 @@ use swarm_domain::service::{PortConfig, PublishMode};
 use super::{pretty, schedule};
 use crate::command_context::CommandContext;
 use crate::inspect::InspectResults;
-use crate::tasks::{self, PsArgs, without_digest};
+use crate::task::tasks::{self, PsArgs, without_digest};
 use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
 use crate::text::rows::{OutputRow, TableLayout};
 use crate::text::units;

@@ -23,7 +23,7 @@ use self::request::{LogRequest, OpenLogSource};
 use self::search::LogAttributes;
 use crate::command_context::CommandContext;
 use crate::os;
-use crate::tasks::ServiceAndNodeNameCache;
+use crate::task::tasks::ServiceAndNodeNameCache;
 use crate::text::units;
 
 /// The arguments of `swarm service logs`, which prints the logs of a service or task.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use swarm_api_types::stack_variables::{StoredVariable, UpdateStoredVariablesRequest};
+use swarm_api_types::stacks::stack_variables::{StoredVariable, UpdateStoredVariablesRequest};
 use swarm_client::stack::files::read_env_file;
 use swarm_domain::secret::masking::HIDDEN;
 use swarm_domain::stack::Stack;

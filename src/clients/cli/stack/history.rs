@@ -2,7 +2,7 @@
 
 use anyhow::bail;
 use clap::Args;
-use swarm_api_types::stack_history::{DeploySummary, last_in_effect};
+use swarm_api_types::stacks::stack_history::{DeploySummary, last_in_effect};
 use swarm_client::stack::plan::{PlanAction, StackPlan};
 use swarm_client::stack::{diff, show};
 use swarm_client::{Client, is_not_found, os};

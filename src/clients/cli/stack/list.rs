@@ -13,7 +13,7 @@ use swarm_manifest::NAMESPACE;
 use crate::command_context::CommandContext;
 use crate::service;
 use crate::service::logs::LogFlags;
-use crate::tasks::{self, PsArgs};
+use crate::task::tasks::{self, PsArgs};
 use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
 use crate::text::rows::{OutputRow, TableLayout};
 

@@ -9,7 +9,7 @@ use swarm_domain::text::shell;
 
 use super::transfer::{plan_move, relocate};
 use crate::command_context::{CommandContext, StdoutKind};
-use crate::drain::budget::{DisruptionBudgetWaitDeadline, until_stop_is_allowed};
+use crate::node::drain::budget::{DisruptionBudgetWaitDeadline, until_stop_is_allowed};
 use crate::os;
 
 /// Returns the volumes that pin services to a node.

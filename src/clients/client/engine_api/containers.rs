@@ -9,7 +9,7 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use swarm_api_types::one_off::TerminalSize;
+use swarm_api_types::services::one_off::TerminalSize;
 use swarm_domain::text::base64;
 use tokio::sync::mpsc;
 

@@ -1,12 +1,12 @@
 //! The routes below `/x/v1/users` and `/x/v1/providers`.
 
 use anyhow::Context as _;
+use swarm_api_types::accounts::login::CallerResponse;
 use swarm_api_types::accounts::{
     AccountResponse, AuthorizationResponse, CreateAccountRequest, CreateIdentityProviderRequest,
     CreatedIdentityProvider, IdentityProviderResponse, IssueKeyRequest, IssuedCredential,
     RemoteApiPortStatus, UpdateAccountRequest, UpdateIdentityProviderRequest,
 };
-use swarm_api_types::login::CallerResponse;
 use swarm_domain::access::AccessRole;
 
 use crate::{ApiPath, Client, is_not_found};

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
-use swarm_api_types::git_sources::{
+use swarm_api_types::stacks::git_sources::{
     ApiGitSource, GitAllowRequest, GitCheckResponse, GitPauseRequest, GitSourcesResponse,
     GitWebhookSecretResponse,
 };

@@ -2,7 +2,7 @@
 
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use swarm_api_types::one_off::RunOneOffRequest;
+use swarm_api_types::services::one_off::RunOneOffRequest;
 use swarm_api_types::services::{
     ForwardTarget, PlacementExplanationResponse, RebalanceResponse, RegistryAuthResponse,
     ServiceCapacityResponse, ServiceImportRequest,

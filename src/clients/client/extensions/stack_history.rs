@@ -1,6 +1,6 @@
 //! The routes below `/x/v1/stacks/{name}` that record and read the history of a stack.
 
-use swarm_api_types::stack_history::{
+use swarm_api_types::stacks::stack_history::{
     BeginDeployRequest, BeginDeployResponse, DeployFilesResponse, DeploySummary,
     StackHistoryResponse, StackSnapshotResponse,
 };

@@ -1,7 +1,7 @@
 //! The routes that read and change the stored variables of a stack.
 
 use anyhow::Context as _;
-use swarm_api_types::stack_variables::{
+use swarm_api_types::stacks::stack_variables::{
     StoredVariable, StoredVariablesResponse, UpdateStoredVariablesRequest,
 };
 use swarm_domain::stack::variables::{StoredVariables, UnconfirmedVariables};

@@ -18,7 +18,7 @@ use self::crash_loop::CrashLoopDetector;
 pub(crate) use self::crash_loop::OtherServicesState;
 use self::progress_deadline::ProgressDeadline;
 use super::{AwaitedServiceChange, ObservedServiceState};
-use crate::progress::ServiceProgress;
+use crate::follow::progress::ServiceProgress;
 
 /// The additional time for which running tasks are monitored while the daemon reports an update as in progress.
 const UPDATE_GRACE_PERIOD: Duration = Duration::from_secs(30);

@@ -9,7 +9,7 @@ use swarm_values::units;
 
 use super::WaitClock;
 use crate::filters::FilterArgs;
-use crate::progress::{self, ServiceProgress};
+use crate::follow::progress::{self, ServiceProgress};
 use crate::{Client, reply};
 
 /// The state of a service and its tasks at one moment.

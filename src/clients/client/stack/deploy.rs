@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use serde_json::Value;
-use swarm_api_types::stack_jobs::KeptStackInput;
+use swarm_api_types::stacks::stack_jobs::KeptStackInput;
 use swarm_domain::ServiceSpec;
 use swarm_domain::stack::{DeployProgress, DeploySource, RecordedService};
 use swarm_manifest::{DependencyCondition, DeployHookPhase, Stack};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::bail;
-use swarm_api_types::stack_history::{DeploySummary, HIDDEN_DIFFERENCE_NOTE};
+use swarm_api_types::stacks::stack_history::{DeploySummary, HIDDEN_DIFFERENCE_NOTE};
 use swarm_domain::service::changes::FieldChange;
 use swarm_domain::stack::{
     DeployNumber, DeployOutcome, DeploySource, RecordedService, StackSnapshot,

@@ -12,12 +12,12 @@ use super::timeout::{DeployTimeout, unready_reason};
 use super::versions::DeployedVersions;
 use super::{hooks, stack_filter};
 use crate::filters::FilterArgs;
+use crate::follow::task_output::TaskOutput;
 use crate::follow::{
     AwaitedServiceChange, ObservedServiceState, OtherServicesState, POLL_INTERVAL, ServiceWait,
     WaitClock, how_to_investigate,
 };
 use crate::observer::ClientWithOutputObserver;
-use crate::task_output::TaskOutput;
 use crate::{Client, os, reply};
 
 /// The maximum number of services whose output is shown after a failed wait.

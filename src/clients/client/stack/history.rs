@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use swarm_api_types::stack_history::{BeginDeployRequest, DeploySummary, last_in_effect};
+use swarm_api_types::stacks::stack_history::{BeginDeployRequest, DeploySummary, last_in_effect};
 use swarm_domain::stack::{
     DEPLOY_LEASE, DeployFile, DeployNumber, DeployOutcome, DeployProgress, DeploySource,
 };

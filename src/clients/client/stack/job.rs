@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::json;
-use swarm_api_types::stack_history::DeploySummary;
-use swarm_api_types::stack_jobs::{
+use swarm_api_types::stacks::stack_history::DeploySummary;
+use swarm_api_types::stacks::stack_jobs::{
     ApplyStackChangeRequest, StackChange, StackFileMessage, StackJob, StackJobEvent,
     StackJobOperation, StackObjectChange, StackPlanResponse,
 };
-use swarm_api_types::stack_variables::VariablesDeployment;
+use swarm_api_types::stacks::stack_variables::VariablesDeployment;
 use swarm_domain::ServiceSpec;
 use swarm_domain::cluster_image::ContentDigest;
 use swarm_domain::git_source::GitPauseReason;

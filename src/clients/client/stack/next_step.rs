@@ -1,7 +1,7 @@
 //! What a user can do after a deployment has failed and left its changes in place.
 
 use anyhow::anyhow;
-use swarm_api_types::stack_history::DeploySummary;
+use swarm_api_types::stacks::stack_history::DeploySummary;
 use swarm_domain::service::verdict::VerdictCause;
 use swarm_domain::stack::{DeployOutcome, DeploySource};
 

@@ -7,7 +7,7 @@
 //! Files become configs or secrets, read-only directories become image mounts, and directories for data become volumes.
 //!
 //! `manifest` records which bind mounts had relative sources, and they are replaced before the deployment is planned. On a
-//! node, `agent/image_mounts` unpacks a mounted image once for all tasks.
+//! node, `agent/mounts/image_mounts` unpacks a mounted image once for all tasks.
 
 mod archive;
 mod conversion;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api_types::stack_jobs::{KeptStackInput, KeptStackInputKind};
+use swarm_api_types::stacks::stack_jobs::{KeptStackInput, KeptStackInputKind};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::git_source::UnfinishedDeploys;

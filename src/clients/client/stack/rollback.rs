@@ -13,7 +13,7 @@ mod order;
 pub(super) mod previous;
 mod recorded;
 
-use swarm_api_types::stack_history::{DeploySummary, last_in_effect};
+use swarm_api_types::stacks::stack_history::{DeploySummary, last_in_effect};
 use swarm_domain::ServiceSpec;
 use swarm_domain::stack::{
     DeployNumber, DeployOutcome, DeploySource, RecordedService, ServiceChanges,

@@ -177,7 +177,7 @@ impl MigrationPlan {
         tasks: &[&ApiTask],
     ) -> Result<(), String> {
         unsupported::check_runtime(service)?;
-        let read = swarm_domain::from_json::service_spec_value(service.spec.clone());
+        let read = swarm_domain::text::from_json::service_spec_value(service.spec.clone());
         let mut spec = read.map_err(unsupported::change_or_remove)?;
         spec.fill_in();
         name_networks(docker, &mut spec)?;

@@ -80,7 +80,7 @@ pub(crate) fn to_json(spec: &ServiceSpec) -> Value {
 /// Reads a spec whose references to secrets and configs need no valid IDs; they all get the ID 0.
 pub(crate) fn from_json(mut value: Value) -> serde_json::Result<ServiceSpec> {
     set_reference_ids(&mut value, Some(&SecretId::default().to_string()));
-    swarm_domain::from_json::service_spec_value(value)
+    swarm_domain::text::from_json::service_spec_value(value)
 }
 
 fn set_reference_ids(value: &mut Value, id: Option<&str>) {

@@ -20,7 +20,7 @@ use swarm_api_types::map::{
     ServicePermission,
 };
 use swarm_app::Caller;
-use swarm_app::authorization::{self, PermissionScope, ResourceKind};
+use swarm_app::access::authorization::{self, PermissionScope, ResourceKind};
 use swarm_domain::access::Permission;
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::Role;

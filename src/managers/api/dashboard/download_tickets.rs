@@ -11,7 +11,7 @@ use std::time::Duration;
 use http::HeaderValue;
 use http::request::Parts;
 use parking_lot::{Mutex, MutexGuard};
-use swarm_api_types::browser::{PAGE_SECRET_HEADER, download_ticket};
+use swarm_api_types::accounts::browser::{PAGE_SECRET_HEADER, download_ticket};
 use swarm_app::App;
 use swarm_app::volumes::steps::ProgressEvent;
 use swarm_domain::text::base64;

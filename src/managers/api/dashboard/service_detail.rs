@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use swarm_api_types::service_detail::{
+use swarm_api_types::services::service_detail::{
     CronJobDetail, CronJobRunRow, ServiceAutoscaling, ServiceCondition,
     ServiceConfigurationResponse, ServiceDetailResponse, ServiceRollout,
 };
@@ -17,7 +17,7 @@ use swarm_domain::service::changes::{changes, spec_fields};
 use swarm_domain::service::job::JobSchedule;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::{Service, ServiceSpec, Timestamp};
-use swarm_health::task_failures::current_failures;
+use swarm_health::services::task_failures::current_failures;
 use swarm_state::State as Replicated;
 
 use super::cluster_stream as map;

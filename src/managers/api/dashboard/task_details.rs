@@ -10,7 +10,8 @@ use swarm_api_types::tasks::{
     TaskAction, TaskCheckState, TaskContainerRole, TaskContainerSpec, TaskDetailsResponse,
     TaskMount, TaskNetworkAddress, TaskProbe, TaskSummary,
 };
-use swarm_app::{Caller, remote_access};
+use swarm_app::Caller;
+use swarm_app::access::remote_access;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::auxiliary::AuxiliaryRole;
 use swarm_domain::container::probe::{Probe, ProbeKind, Probes};

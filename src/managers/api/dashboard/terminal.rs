@@ -2,7 +2,7 @@
 //! `?database=true`, the shell starts the client of the task's database.
 //!
 //! The rules are those of `exec`, and the middleware writes the audit record before this handler runs.
-//! `api_types/terminal` describes the messages.
+//! `api_types/tasks/terminal` describes the messages.
 //!
 //! The handler relays between the WebSocket and an exec session, which `shell` starts and ends.
 
@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use swarm_app::remote_access;
+use swarm_app::access::remote_access;
 use swarm_domain::Task;
 use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::backup::preset::DatabasePreset;

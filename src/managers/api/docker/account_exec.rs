@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Request, StatusCode, Uri};
 use serde_json::json;
-use swarm_app::remote_access;
+use swarm_app::access::remote_access;
 use swarm_domain::text::url;
 use swarm_domain::{Task, TaskState};
 use swarm_state::View;

@@ -13,7 +13,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use http::{Request, StatusCode, header, request};
 use serde_json::{Map, Value, json};
-use swarm_app::attachments::{
+use swarm_app::networks::attachments::{
     self, ExistingContainer, NetworkChange, bridge, exists_on_engine, is_predefined, release,
     reserve,
 };

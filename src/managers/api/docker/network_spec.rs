@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::Value;
-use swarm_app::network_request::{CreateNetworkRequest, IpamRequest};
+use swarm_app::networks::request::{CreateNetworkRequest, IpamRequest};
 use swarm_domain::{Extra, Labels};
 
 use crate::error::{Error, GrpcStatusCode};

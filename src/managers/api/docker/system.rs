@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use serde_json::{Map, Value, json};
-use swarm_app::local_images;
+use swarm_app::services::local_images;
 use swarm_domain::node::Role;
 use swarm_domain::text::url;
 

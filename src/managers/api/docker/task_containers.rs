@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Request, StatusCode, Uri};
 use serde::{Deserialize, Serialize};
-use swarm_app::remote_access::{self, task};
+use swarm_app::access::remote_access::{self, task};
 use swarm_domain::container::auxiliary::engine_name;
 use swarm_domain::{NodeId, Task};
 use swarm_state::View;

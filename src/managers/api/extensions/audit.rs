@@ -8,7 +8,7 @@ pub(crate) mod key_usage;
 pub(crate) mod search;
 
 use http::StatusCode;
-use swarm_app::audit::AuditActor;
+use swarm_app::access::audit::AuditActor;
 use swarm_state::View;
 
 use crate::context::HandlerContext;

@@ -4,7 +4,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use swarm_app::scaling;
+use swarm_app::services::scaling;
 
 use crate::context::HandlerContext;
 use crate::error::Error;

@@ -7,7 +7,7 @@ use http::StatusCode;
 use swarm_api_types::cluster_backups::{
     BackupFileResponse, BackupFileSummary, BackupSchedule, BackupsResponse,
 };
-use swarm_app::backups::{self, ClusterBackupFile};
+use swarm_app::cluster::backups::{self, ClusterBackupFile};
 use swarm_domain::Timestamp;
 
 use crate::context::{HandlerContext, json};

@@ -14,12 +14,13 @@ use swarm_api_types::stacks::{
     DeployChange, DeployCheckRequest, DeployCheckResponse, DeployStep, DeployStepRejection,
     DeployStepWarning,
 };
-use swarm_app::network_warnings::AmbiguousNameWarnings;
+use swarm_app::networks::name_warnings::AmbiguousNameWarnings;
 use swarm_app::secrets_and_configs::{
     create_config, create_secret, update_config_labels, update_secret_labels,
 };
 use swarm_app::services::{self, CanaryAfterRollback, PullCredentials, ServiceUpdate};
-use swarm_app::{App, ChangeOrigin, cluster_volumes, networks, scaling, service_warnings};
+use swarm_app::services::{scaling, warnings};
+use swarm_app::{App, ChangeOrigin, cluster_volumes, networks};
 use swarm_domain::ServiceSpec;
 use swarm_health::RouteConflictWarnings;
 use swarm_state::View;
@@ -74,9 +75,8 @@ pub(crate) async fn check(
     let conflicts = RouteConflictWarnings::new(&after);
     for name in names.into_iter().filter(|it| by.caller.sees_service_named(&after, it)) {
         let Some(service) = after.service_named(name).filter(|it| !it.removing) else { continue };
-        let found = service_warnings::lasting(&after, service, &conflicts)
-            .into_iter()
-            .chain(ambiguous.of(name));
+        let found =
+            warnings::lasting(&after, service, &conflicts).into_iter().chain(ambiguous.of(name));
         warnings.extend(found.map(|message| DeployStepWarning { name: name.to_owned(), message }));
     }
     let mut seen = BTreeSet::new();

@@ -21,7 +21,7 @@ use axum::response::Response;
 use http::{Method, Request, StatusCode, header};
 use http_body_util::BodyExt as _;
 use serde_json::Value;
-use swarm_app::git_sources::output::GitDeployOutput;
+use swarm_app::stacks::git_sources::output::GitDeployOutput;
 use swarm_domain::NodeId;
 use swarm_domain::container::registry::registry_named;
 use swarm_domain::git_source::GitSourceSpec;
@@ -99,7 +99,7 @@ pub(crate) async fn build(
         return Err(Error::forbidden(text));
     };
     let view = ctx.read(&req).await?.view;
-    let source = Arc::clone(swarm_app::git_sources::find(&view, &stack)?);
+    let source = Arc::clone(swarm_app::stacks::git_sources::find(&view, &stack)?);
     let is_buildkit = req.params.flag("buildkit");
     let node = match next_builder(&ctx, &view, &stack, &req.params) {
         Ok(_) if req.params.flag("dry-run") => return Ok(Response::default()),

@@ -4,13 +4,14 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
-use swarm_api_types::git_sources::{
+use swarm_api_types::stacks::git_sources::{
     ApiGitSource, GitAllowRequest, GitCheckResponse, GitPauseRequest, GitSourcesResponse,
     GitWebhookSecretResponse,
 };
-use swarm_app::git_sources::webhook::{self, GitWebhookProof};
-use swarm_app::git_sources::{self, GitCheckKind};
-use swarm_app::{Caller, ReadConsistency, dashboard_route};
+use swarm_app::routes::dashboard_route;
+use swarm_app::stacks::git_sources::webhook::{self, GitWebhookProof};
+use swarm_app::stacks::git_sources::{self, GitCheckKind};
+use swarm_app::{Caller, ReadConsistency};
 use swarm_domain::Labels;
 use swarm_domain::access::STACK;
 use swarm_domain::collections::DynSort as _;

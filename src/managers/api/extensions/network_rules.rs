@@ -10,7 +10,7 @@ use swarm_api_types::network_rules::{
     AddRuleRequest, ApiNetworkPolicyRule, DeniedConnection, DeniedConnectionsResponse,
     NetworkPolicyRulesResponse, PolicyTestResponse,
 };
-use swarm_app::network_rules;
+use swarm_app::networks::rules;
 use swarm_domain::Service;
 use swarm_domain::network::rule::{NetworkRule, RulePeer, parse_destination};
 use swarm_domain::node::usage::{UsageQuery, UsageReportKind};
@@ -103,7 +103,7 @@ pub(crate) async fn add(
     // A body without a rule is rejected like an empty rule, whose error message explains the syntax.
     let request: AddRuleRequest = extract::typed(body).unwrap_or_default();
     let rule = read_rule(&request.rule)?;
-    network_rules::add(&ctx.app, &req.by, &text, rule).await?;
+    rules::add(&ctx.app, &req.by, &text, rule).await?;
     Ok(StatusCode::OK.into_response())
 }
 
@@ -114,7 +114,7 @@ pub(crate) async fn remove(
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let rule = read_rule(req.params.get("rule").unwrap_or_default())?;
-    network_rules::remove(&ctx.app, &req.by, &text, rule).await?;
+    rules::remove(&ctx.app, &req.by, &text, rule).await?;
     Ok(StatusCode::OK.into_response())
 }
 

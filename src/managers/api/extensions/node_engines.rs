@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::{Request, Uri};
-use swarm_app::remote_access;
+use swarm_app::access::remote_access;
 
 use crate::context::HandlerContext;
 use crate::error::Error;

@@ -1,7 +1,7 @@
 //! `POST /x/v1/services/{id}/run`: runs a one-off task for as long as the client's connection lasts.
 //!
 //! The daemon attaches to the container before the container starts, and sends the exit status after the last output.
-//! `api_types/one_off` describes the frames.
+//! `api_types/services/one_off` describes the frames.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use axum::response::Response;
 use http::{Request, StatusCode, header};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use swarm_api_types::one_off::{
+use swarm_api_types::services::one_off::{
     CONTROL_STREAM, OneOffEvent, RunOneOffRequest, STDIN_STREAM, TerminalSize,
 };
-use swarm_app::one_off::{self, OneOffRequest, OneOffSession};
+use swarm_app::services::one_off::{self, OneOffRequest, OneOffSession};
 use swarm_domain::service::one_off::OneOffCommand;
 use swarm_domain::text::media_type::MULTIPLEXED_STREAM;
 use swarm_domain::{NodeId, Task, TaskState};

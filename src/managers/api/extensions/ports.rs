@@ -10,7 +10,7 @@ use axum::response::Response;
 use http::{Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
 use swarm_api_types::services::ForwardTarget;
-use swarm_app::remote_access;
+use swarm_app::access::remote_access;
 use swarm_domain::text::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 

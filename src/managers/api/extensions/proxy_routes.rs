@@ -10,7 +10,7 @@ use swarm_api_types::routes::{
     ListedRoute, PauseHostRequest, PauseHostResponse, PausedHost, PublishDashboardRequest,
     RequestMetrics, RouteBackendService, RouteCertificate, RouteLabelProblem, RoutesResponse,
 };
-use swarm_app::{dashboard_route, route_pauses};
+use swarm_app::routes::{dashboard_route, pauses};
 use swarm_domain::Labels;
 use swarm_domain::access::STACK;
 use swarm_domain::certificate::{CertificateProgress, CertificateState};
@@ -75,7 +75,7 @@ pub(crate) async fn pause(
     } else {
         extract::decode_named(&body, "request body")?
     };
-    let warnings = route_pauses::pause(&ctx.app, &req.by, &host, &HostPause { allow }).await?;
+    let warnings = pauses::pause(&ctx.app, &req.by, &host, &HostPause { allow }).await?;
     Ok(json(StatusCode::OK, &PauseHostResponse { warnings }))
 }
 
@@ -85,7 +85,7 @@ pub(crate) async fn resume(
     Path(host): Path<String>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
-    let warnings = route_pauses::resume(&ctx.app, &req.by, &host).await?;
+    let warnings = pauses::resume(&ctx.app, &req.by, &host).await?;
     Ok(json(StatusCode::OK, &PauseHostResponse { warnings }))
 }
 

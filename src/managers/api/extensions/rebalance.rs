@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::response::Response;
 use swarm_api_types::services::{PlannedTaskMoveRow, RebalanceResponse, UnmovedTasksRow};
-use swarm_app::rebalance;
+use swarm_app::services::rebalance;
 use swarm_domain::NodeId;
 use swarm_state::scheduling::rebalance::{TaskMove, UnmovedTasks};
 

@@ -8,7 +8,7 @@ use http::{HeaderMap, StatusCode, header};
 use swarm_api_types::cluster_backups::{
     ClusterRecoveryResponse, PASSPHRASE_HEADER, RemovedManager,
 };
-use swarm_app::backups;
+use swarm_app::cluster::backups;
 use swarm_domain::access::AccountSuspensionAfterRestore;
 use swarm_domain::access::audit::AuditEvent;
 use swarm_domain::secret::Sensitive;

@@ -4,7 +4,7 @@ use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use swarm_api_types::services::RegistryAuthResponse;
-use swarm_app::credentials;
+use swarm_app::services::credentials;
 
 use crate::context::{HandlerContext, json};
 use crate::error::Error;

@@ -4,11 +4,11 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
-use swarm_api_types::service_actions::{
+use swarm_api_types::services::service_actions::{
     ServiceActionBody, ServiceActionPlanResponse, ServiceActionResponse,
 };
-use swarm_app::local_images;
-use swarm_app::service_actions::{self, ServiceActionPlan, ServiceActionRequest};
+use swarm_app::services::actions::{self, ServiceActionPlan, ServiceActionRequest};
+use swarm_app::services::local_images;
 use swarm_domain::Revision;
 use swarm_domain::cluster_image::ClusterImageReference;
 use swarm_domain::service::action::{ContainerEdit, ServiceAction};
@@ -30,7 +30,7 @@ pub(crate) async fn plan(
 ) -> Result<Response, Error> {
     let (request, lookup_warning) = decode(&ctx, text, &body).await?;
     let ServiceActionPlan { revision, effects, mut warnings, changes, undone_by } =
-        Box::pin(service_actions::plan(&ctx.app, &req.by, &request)).await?;
+        Box::pin(actions::plan(&ctx.app, &req.by, &request)).await?;
     warnings.extend(lookup_warning);
     let plan =
         ServiceActionPlanResponse { version: revision.0, effects, warnings, changes, undone_by };
@@ -45,7 +45,7 @@ pub(crate) async fn apply(
     body: Bytes,
 ) -> Result<Response, Error> {
     let (request, lookup_warning) = decode(&ctx, text, &body).await?;
-    let mut warnings = Box::pin(service_actions::apply(&ctx.app, &req.by, &request)).await?;
+    let mut warnings = Box::pin(actions::apply(&ctx.app, &req.by, &request)).await?;
     warnings.extend(lookup_warning);
     Ok(json(StatusCode::OK, &ServiceActionResponse { warnings }))
 }

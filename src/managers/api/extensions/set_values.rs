@@ -9,7 +9,7 @@ use http::StatusCode;
 use swarm_api_types::secrets_and_configs::{SetValueRequest, SetValueResponse};
 use swarm_app::App;
 use swarm_app::secrets_and_configs::random_value;
-use swarm_app::set_values::{NewValue, SetValueOutcome, set_value};
+use swarm_app::secrets_and_configs::set_values::{NewValue, SetValueOutcome, set_value};
 use swarm_domain::secret::{SecretOrConfigKind, Sensitive};
 use swarm_domain::text::base64;
 

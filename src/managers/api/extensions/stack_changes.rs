@@ -11,12 +11,12 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt as _;
 use http::{StatusCode, header};
-use swarm_api_types::stack_history::{HIDDEN_DIFFERENCE_NOTE, last_in_effect};
-use swarm_api_types::stack_jobs::{
+use swarm_api_types::stacks::stack_history::{HIDDEN_DIFFERENCE_NOTE, last_in_effect};
+use swarm_api_types::stacks::stack_jobs::{
     ApplyStackChangeRequest, DeployChangesResponse, StackChange, StackJob, StackJobEvent,
     StackJobOperation, StackObjectChange, StackPlanResponse,
 };
-use swarm_app::stack_history;
+use swarm_app::stacks::stack_history;
 use swarm_domain::stack::{DeployFile, MAX_DEPLOY_FILES_BYTES, StackSnapshot};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;

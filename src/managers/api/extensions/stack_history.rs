@@ -6,12 +6,12 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use swarm_api_types::stack_history::{
+use swarm_api_types::stacks::stack_history::{
     BeginDeployRequest, BeginDeployResponse, DeployFilesResponse, DeploySummary, RecentDeploy,
     RecentDeploysResponse, StackHistoryResponse, StackSnapshotResponse,
 };
 use swarm_app::Caller;
-use swarm_app::stack_history::{self, NewDeploy};
+use swarm_app::stacks::stack_history::{self, NewDeploy};
 use swarm_domain::Labels;
 use swarm_domain::access::STACK;
 use swarm_domain::collections::DynSort as _;

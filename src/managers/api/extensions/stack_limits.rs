@@ -4,8 +4,8 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
-use swarm_api_types::stack_limits::UpdateStackLimitsRequest;
-use swarm_app::stack_limits;
+use swarm_api_types::stacks::stack_limits::UpdateStackLimitsRequest;
+use swarm_app::stacks::stack_limits;
 use swarm_domain::cluster::stack_limits::StackLimits;
 
 use crate::context::HandlerContext;

@@ -4,10 +4,10 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use swarm_api_types::stack_variables::{
+use swarm_api_types::stacks::stack_variables::{
     StoredVariable, StoredVariablesResponse, UpdateStoredVariablesRequest,
 };
-use swarm_app::stack_variables;
+use swarm_app::stacks::stack_variables;
 
 use crate::context::HandlerContext;
 use crate::error::Error;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response, header};
 use serde::Deserialize;
-use swarm_app::logins::issuers::{OidcClient, TokenResponse};
+use swarm_app::access::logins::issuers::{OidcClient, TokenResponse};
 use swarm_app::node_control::NodeControl;
 use swarm_domain::access::{DiscoveryDocument, IdentityProvider, JwtClaims, PendingLogin};
 use swarm_domain::cluster::admission_webhook::AdmissionWebhook;

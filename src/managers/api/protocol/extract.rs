@@ -6,7 +6,7 @@ use axum::extract::FromRequestParts;
 use http::request::Parts;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use swarm_app::audit::AuditActor;
+use swarm_app::access::audit::AuditActor;
 use swarm_app::{Caller, ChangeOrigin, ReadConsistency};
 use swarm_domain::Revision;
 use swarm_domain::container::RegistryAuth;

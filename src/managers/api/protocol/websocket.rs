@@ -24,8 +24,8 @@ pub(crate) use tokio_tungstenite::tungstenite::{Error as WebSocketError, Message
 use crate::context::HandlerContext;
 use crate::error::Error;
 use crate::server::access::RequestSource;
-pub(crate) use swarm_api_types::browser::is_websocket_request as is_requested;
-use swarm_api_types::browser::{WEBSOCKET_SUBPROTOCOL, subprotocols};
+pub(crate) use swarm_api_types::accounts::browser::is_websocket_request as is_requested;
+use swarm_api_types::accounts::browser::{WEBSOCKET_SUBPROTOCOL, subprotocols};
 use swarm_domain::text::base64;
 use swarm_env::{AsyncTaskScope, Clock, Instant, crypto};
 

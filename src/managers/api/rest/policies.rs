@@ -5,7 +5,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::{Value, json};
-use swarm_app::scaling;
+use swarm_app::services::scaling;
 use swarm_domain::Service;
 use swarm_domain::service::autoscale::Autoscale;
 

@@ -26,12 +26,12 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 
 pub(crate) use connection::RemoteConnection;
 pub(crate) use redaction::redacted;
-use swarm_api_types::browser::is_dashboard_route;
-use swarm_api_types::login::ROLE_HEADER;
-use swarm_app::accounts::digest;
-use swarm_app::audit::{AuditActor, NodeSocketClient};
-use swarm_app::git_sources::job::GitDeployJob;
-use swarm_app::logins::{exchange, key_id};
+use swarm_api_types::accounts::browser::is_dashboard_route;
+use swarm_api_types::accounts::login::ROLE_HEADER;
+use swarm_app::access::accounts::digest;
+use swarm_app::access::audit::{AuditActor, NodeSocketClient};
+use swarm_app::access::logins::{exchange, key_id};
+use swarm_app::stacks::git_sources::job::GitDeployJob;
 use swarm_app::{Caller, ReadConsistency};
 use swarm_domain::access::audit::CallingContainer;
 use swarm_domain::access::swarm_api::LABEL_API;

@@ -3,7 +3,7 @@
 use axum::extract::DefaultBodyLimit;
 use axum::routing::MethodRouter;
 use serde_json::Value;
-use swarm_app::authorization::{self, PermissionScope};
+use swarm_app::access::authorization::{self, PermissionScope};
 use swarm_domain::access::{Account, Permission};
 use swarm_state::State;
 

@@ -6,13 +6,15 @@
 
 use axum::routing::{MethodFilter, any, on};
 use serde_json::json;
-use swarm_api_types::git_sources::MAX_WEBHOOK_BYTES;
-use swarm_api_types::stack_jobs::MAX_STACK_CHANGE_BYTES;
 use swarm_api_types::stacks::MAX_CHECK_BYTES;
-use swarm_app::authorization::PermissionScope::{
+use swarm_api_types::stacks::git_sources::MAX_WEBHOOK_BYTES;
+use swarm_api_types::stacks::stack_jobs::MAX_STACK_CHANGE_BYTES;
+use swarm_app::access::authorization::PermissionScope::{
     Each, Exec, Filtered, One, OneOffTask, Stack, Swarm, Volume,
 };
-use swarm_app::authorization::ResourceKind::{Config, Container, Network, Secret, Service, Task};
+use swarm_app::access::authorization::ResourceKind::{
+    Config, Container, Network, Secret, Service, Task,
+};
 use swarm_domain::access::Permission::{
     Admin, Anonymous, Authenticated, Deploy, Operate, Read, Root,
 };

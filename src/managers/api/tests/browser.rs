@@ -3,7 +3,7 @@
 use futures::StreamExt as _;
 use hyper::upgrade::Upgraded;
 use serde_json::json;
-use swarm_api_types::browser::is_session_request;
+use swarm_api_types::accounts::browser::is_session_request;
 use swarm_domain::access::{Permission, STACK};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::Role as WebSocketRole;

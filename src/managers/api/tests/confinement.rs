@@ -246,7 +246,7 @@ async fn a_deployers_network_takes_no_addresses_from_the_hosts() {
             &format!("only an admin may choose the subnet {subnet}"),
         );
     }
-    let options = json!({"Options": {swarm_app::network_request::VNI: "5000"}});
+    let options = json!({"Options": {swarm_app::networks::request::VNI: "5000"}});
     refused(&create(options).await, "only an admin may set");
     accepted(&create(json!({"EnableIPv6": true})).await);
 }

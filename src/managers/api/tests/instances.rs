@@ -1,7 +1,8 @@
 //! Tests of services with instances outside of the cluster.
 
 use serde_json::json;
-use swarm_app::{ChangeOrigin, instances};
+use swarm_app::ChangeOrigin;
+use swarm_app::services::instances;
 use swarm_dispatcher::Dispatcher;
 use swarm_domain::service::instance::{ExternalInstanceIdAndUrl, InstanceHealth, Registration};
 use swarm_state::ObjectKey;

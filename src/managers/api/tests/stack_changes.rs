@@ -6,7 +6,7 @@ mod variables;
 use std::io;
 
 use serde_json::json;
-use swarm_api_types::stack_jobs::{StackJob, StackJobEvent};
+use swarm_api_types::stacks::stack_jobs::{StackJob, StackJobEvent};
 use swarm_client::address::Address;
 use swarm_client::observer::ClientWithOutputObserver;
 use swarm_client::stack::build::{BuildOutput, BuildPolicy, DockerBuilder};

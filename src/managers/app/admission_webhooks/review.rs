@@ -20,7 +20,8 @@ use super::list;
 use super::protocol::{AdmissionOperation, AdmissionReview, AdmissionVerdict, WebhookCallError};
 use super::replica_counts::{ScaledSpec, scaled_specs};
 use crate::services::StoredSpec;
-use crate::{App, ChangeOrigin, Error, ErrorKind, GrpcStatusCode, spec_resolution};
+use crate::services::spec_resolution;
+use crate::{App, ChangeOrigin, Error, ErrorKind, GrpcStatusCode};
 
 /// The maximum length of a webhook's message or warning, in characters. The rest is cut off.
 const MAX_MESSAGE_CHARS: usize = 500;

@@ -15,7 +15,8 @@ use super::{
     StuckRemovalPolicy, check_driver, check_no_local_volume, check_unused, complete, find,
     find_identical, wait_for_driver, wait_for_removal,
 };
-use crate::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, imported_ids};
+use crate::cluster::imported_ids;
+use crate::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot};
 
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(30);
 

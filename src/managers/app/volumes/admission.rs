@@ -4,7 +4,7 @@ use swarm_domain::ServiceSpec;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::LABEL_DATA;
 use swarm_domain::volume::mount::VolumeAffinity;
-use swarm_health::data::waiting_reasons;
+use swarm_health::volumes::data::waiting_reasons;
 use swarm_state::State;
 use swarm_state::volumes::failover::FailoverGroup;
 use swarm_state::volumes::placer::VolumePlacementResolver;

@@ -15,8 +15,8 @@ use super::permissions;
 use super::steps::{self, ProgressEvent, ProgressReceiver};
 use super::stored_backups::{backup_labels, labelled_location};
 use super::users::node_with_volume;
-use crate::admit::policy;
 use crate::cluster_volumes::refuse_local_operation;
+use crate::services::admit::policy;
 use crate::{App, Caller, Error, lookup};
 
 /// Returns the node on which a volume operation runs: the node that the user named, or else the node that has the volume.

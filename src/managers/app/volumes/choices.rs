@@ -11,7 +11,7 @@ use swarm_domain::volume::copy::InactiveVolumeCopyKind;
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::fault::VolumeFault;
 use swarm_domain::{Node, NodeId, VolumeClaim};
-use swarm_health::data::waiting_reasons;
+use swarm_health::volumes::data::waiting_reasons;
 use swarm_health::volumes::{VolumeRow, VolumeState, find, volumes};
 use swarm_state::State;
 

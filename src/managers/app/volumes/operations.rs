@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::dumps::unread_download;
 use super::steps::{ProgressEvent, ProgressReceiver};
-use crate::audit::AuditActor;
+use crate::access::audit::AuditActor;
 use crate::{App, Caller, ChangeOrigin, Error};
 
 /// The maximum number of warnings in the record of an operation.

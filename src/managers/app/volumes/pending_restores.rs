@@ -16,7 +16,7 @@ use super::restored_services;
 use super::restores::{RestoreVolumeRequest, attempt, conclude};
 use super::steps::{self, ProgressEvent, ProgressSender};
 use super::stored_backups::node_name;
-use crate::audit::AuditActor;
+use crate::access::audit::AuditActor;
 use crate::error::{ErrorKind, GrpcStatusCode};
 use crate::{App, Caller, ChangeOrigin, Error};
 

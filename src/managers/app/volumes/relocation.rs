@@ -153,7 +153,7 @@ fn explain(
             ));
         }
         Some(VolumePlacementError::Uncertain(uncertainty)) => {
-            return Some(swarm_health::lineage::advice(data, uncertainty));
+            return Some(swarm_health::volumes::lineage::advice(data, uncertainty));
         }
         // The volume without a claim can follow the others afterwards.
         Some(VolumePlacementError::ApartFromLostClaim { .. }) => return None,

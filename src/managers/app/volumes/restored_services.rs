@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use swarm_domain::service::verdict::{Verdict, VerdictState};
 use swarm_domain::{NodeId, Service, Timestamp};
-use swarm_health::data::waiting_reasons;
 use swarm_health::verdict::service_verdict;
+use swarm_health::volumes::data::waiting_reasons;
 use swarm_state::State;
 use swarm_state::volumes::group::VolumeGroup;
 
-use crate::task_output::last_lines;
+use crate::services::task_output::last_lines;
 use crate::{App, Error};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -278,7 +278,7 @@ fn check(view: &View, node: NodeId, name: &str) -> Result<(), Error> {
     }
     let mut uncertainties = view.data().uncertainties(name).into_iter();
     if let Some(uncertainty) = uncertainties.find(|it| !it.newer.is_empty()) {
-        let advice = swarm_health::lineage::advice(view.data(), &uncertainty);
+        let advice = swarm_health::volumes::lineage::advice(view.data(), &uncertainty);
         return refused(format!("first choose the copy of volume {name} to keep: {advice}"));
     }
     if let Some((_, spec)) = tasks_using(view, node, name)

@@ -203,7 +203,7 @@ pub(super) fn check_route(
             || it.newer.iter().any(|copy| [from, to.id].contains(&copy.node))
     };
     if let Some(uncertainty) = data.uncertainties(volume).into_iter().find(is_involved) {
-        return refused(swarm_health::lineage::advice(data, &uncertainty));
+        return refused(swarm_health::volumes::lineage::advice(data, &uncertainty));
     }
     if data.claimed_copy(from, volume).is_some_and(|it| data.is_missing(&it)) {
         return refused(format!(

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::delivery::{DeliveryError, DeliveryErrorKind};
 use swarm_env::{ExponentialBackoff, Instant};
-use swarm_transport::{DeliveryError, DeliveryErrorKind};
 
 /// Discord blocks senders that keep calling a deleted webhook.
 const BACKOFF: ExponentialBackoff =

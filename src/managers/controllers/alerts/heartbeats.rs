@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::delivery::attempt_delivery;
 use swarm_app::App;
 use swarm_domain::cluster::alert::Alert;
 use swarm_domain::cluster::notification::{AlertChannel, AlertPayload};
 use swarm_env::Instant;
 use swarm_raft::Store;
-use swarm_transport::attempt_delivery;
 
 use super::address_pause::MAX_RETRY_AFTER;
 use super::write;

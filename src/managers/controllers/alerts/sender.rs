@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::delivery::attempt_delivery;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use swarm_app::task_output;
+use swarm_app::services::task_output;
 use swarm_dispatcher::LogBroker;
 use swarm_domain::Cluster;
 use swarm_domain::cluster::alert::Alert;
@@ -16,7 +17,6 @@ use swarm_domain::cluster::notification::{AlertChannel, AlertPayload};
 use swarm_env::{Env, ExponentialBackoff, Instant};
 use swarm_health::notifications::{PendingMessage, pending_messages};
 use swarm_raft::Store;
-use swarm_transport::attempt_delivery;
 
 use super::address_pause::AddressPause;
 use super::write;

@@ -1,12 +1,12 @@
 //! Tests of webhooks against a real HTTP server.
 
+use super::delivery::deliver_alert;
 use serde_json::Value;
 use swarm_domain::cluster::alert::{AlertKey, AlertMetric, AlertSubject, FiringAlert};
 use swarm_domain::cluster::notification::{AlertChannel, AlertPayload, Notification};
 use swarm_domain::{Format, Timestamp};
 use swarm_env::AsyncTaskScope;
 use swarm_state::fixtures::{cluster, put};
-use swarm_transport::deliver_alert;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_app::audit::AuditActor;
+use swarm_app::access::audit::AuditActor;
 use swarm_app::volumes::failover::FailoverGroupKey;
 use swarm_app::volumes::put_claims;
 use swarm_app::volumes::staging::{changed_meanwhile, install};

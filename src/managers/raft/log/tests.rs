@@ -12,7 +12,7 @@ use swarm_state::Command;
 
 use super::*;
 use crate::machine::StateMachine;
-use crate::snapshots::SnapshotStore;
+use crate::machine::snapshots::SnapshotStore;
 use crate::start::open_machine;
 use crate::storage::sled_log::open_with_retries;
 use crate::types::CommandBatch;
@@ -337,7 +337,7 @@ async fn record_in_a_newer_format_is_refused_and_kept(kind: LogStorageFormat) {
         disk(kind, dir.path()).scan(index..=index, take).unwrap();
         found
     };
-    let newer = crate::record::tests::in_newer_format(&entry(4), 5);
+    let newer = crate::log::record::tests::in_newer_format(&entry(4), 5);
     {
         let disk = disk(kind, dir.path());
         disk.append(newer.clone()).unwrap();

@@ -11,7 +11,7 @@
 //! before the old one gets its end marker (seal), so an end marker without a next segment means damage. Segments without
 //! records are removed from the front, after the barrier that made their purge durable.
 //!
-//! This module cannot tell whether entries at the end of the log are missing: `raft/floor` records
+//! This module cannot tell whether entries at the end of the log are missing: `raft/log/floor` records
 //! the last one.
 
 use std::collections::BTreeMap;

@@ -10,8 +10,8 @@ use swarm_domain::{TaskId, TaskState, TaskStatus};
 use swarm_env::AsyncTaskScope;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
+use crate::journal::journal_writer::{self, PendingJournalEntry};
 use crate::journal::{AssignmentJournal, JournalEntry};
-use crate::journal_writer::{self, PendingJournalEntry};
 
 /// Written by the task runners.
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use swarm_domain::NodeId;
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::connectivity::{OverlayTransport, TunnelPortReport};
 use swarm_env::Env;
-use swarm_overlay::port_check::raw_udp_receiver;
+use swarm_overlay::checks::port_check::raw_udp_receiver;
 use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::TunnelPortCheck;
 use tokio::net::UdpSocket;

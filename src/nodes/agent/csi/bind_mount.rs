@@ -12,7 +12,7 @@ use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 use rustix::fs::{Mode, OFlags};
 
-use crate::subpaths;
+use crate::mounts::subpaths;
 
 /// Mounts a published volume at `target`. Fails if `published` is only a directory, or its file system is disconnected.
 pub(super) fn create(published: &Path, target: &Path) -> io::Result<()> {

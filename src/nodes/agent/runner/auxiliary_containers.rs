@@ -11,8 +11,8 @@ use swarm_runtime::group::PAUSE_CONTAINER;
 use swarm_runtime::{Container, ContainerPhase};
 
 use super::{RunnerLoopControl, TaskRunner};
-use crate::auxiliary::{self, AuxiliaryContainerAction};
 use crate::step::ObservedContainer;
+use crate::step::auxiliary::{self, AuxiliaryContainerAction};
 use crate::task_assignment::TaskAssignment;
 
 /// The restart backoff is reset after a sidecar has run for this long.

@@ -4,7 +4,7 @@ use swarm_domain::{TaskCondition, TaskState};
 use swarm_runtime::{ContainerHealth, ContainerPhase};
 
 use super::TaskRunner;
-use crate::probe::MIN_REPORT_INTERVAL;
+use crate::runner::probe::MIN_REPORT_INTERVAL;
 use crate::step::ObservedContainer;
 
 const AWAITING_CHECK: ContainerPhase = ContainerPhase::Running(ContainerHealth::Starting);

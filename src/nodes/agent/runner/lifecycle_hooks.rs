@@ -10,7 +10,7 @@ use swarm_runtime::{Container, ContainerPhase, Error, spec};
 
 use super::TaskRunner;
 use super::operations::grace_period;
-use crate::hooks::{self, LifecycleHookContainer};
+use crate::runner::hooks::{self, LifecycleHookContainer};
 use crate::step::ObservedContainer;
 use crate::task_assignment::TaskAssignment;
 

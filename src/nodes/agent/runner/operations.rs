@@ -18,7 +18,7 @@ use super::restart_delay::missing_device;
 use super::start_queue::{acquire_permit, with_permit};
 use super::volumes::mount_subpaths;
 use super::{TaskRunner, api_socket};
-use crate::auxiliary::AuxiliaryContainerAction;
+use crate::step::auxiliary::AuxiliaryContainerAction;
 use crate::step::{DesiredTaskState, ObservedContainer};
 use crate::stop_order::TaskStopOrdering;
 use crate::task_assignment::{TaskAssignment, TaskRunnerInputs};

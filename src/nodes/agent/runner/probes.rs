@@ -8,7 +8,7 @@ use swarm_runtime::{ContainerHealth, ContainerPhase, spec};
 
 use super::TaskRunner;
 use super::lifecycle_hooks::TaskHooks;
-use crate::probe::{ProbeStatus, ProbeTaskHandle, ProbedTask, StartupAndLivenessState};
+use crate::runner::probe::{ProbeStatus, ProbeTaskHandle, ProbedTask, StartupAndLivenessState};
 use crate::step::{DesiredTaskState, ObservedContainer};
 use crate::task_assignment::{TaskAssignment, TaskRunnerInputs};
 

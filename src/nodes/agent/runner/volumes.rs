@@ -9,8 +9,8 @@ use swarm_runtime::{ContainerCreationInput, EngineVolume, Error};
 
 use super::slow_operations::SLOW_THRESHOLD;
 use super::{TaskRunner, TaskRunnerContext};
+use crate::mounts::{host_paths, subpaths};
 use crate::step::DesiredTaskState;
-use crate::{host_paths, subpaths};
 use swarm_volumes::marker::unusable_volume;
 
 impl TaskRunner {

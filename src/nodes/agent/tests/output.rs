@@ -7,7 +7,7 @@ use swarm_wire::node::{LogMessage, LogOptions, LogRequest};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::logs::MAX_SUBSCRIPTIONS;
+use crate::session::logs::MAX_SUBSCRIPTIONS;
 
 fn request(number: usize, task: TaskId) -> LogRequest {
     let tasks = vec![task.encode()];

@@ -10,7 +10,7 @@ use swarm_env::{Env, files};
 
 use super::call;
 use super::table::{ENGINE_CHAIN, FilterTable};
-use crate::nfnetlink::NetfilterSocket;
+use crate::kernel::nfnetlink::NetfilterSocket;
 
 /// The table of the family `ip` in which an engine that uses nftables has its rules.
 pub(crate) const ENGINE_TABLE: &str = "docker-bridges";

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
 use super::super::desired::{DesiredNetworkState, DesiredOverlayNetwork};
-use super::super::service::OverlayService;
 use super::{KernelNetworkState, LinkOp, bridge_name, vni_of};
+use crate::desired::service::OverlayService;
 
 /// The IPv6 sysctls of a bridge. In a dual-stack network, the host answers neighbour solicitations for other tasks
 /// without delay, and ignores router advertisements from tasks.

@@ -13,8 +13,8 @@ use swarm_domain::{NetworkId, NetworkNode, ServiceId, TaskId};
 
 use super::*;
 use crate::desired::LocalNetworkInputs;
+use crate::desired::published::HostPort;
 use crate::port_proxy::PortProxyListenPorts;
-use crate::published::HostPort;
 use crate::rules::RulesetFragmentKey;
 use std::sync::{Arc, LazyLock};
 

@@ -22,11 +22,11 @@ use super::super::desired::{DesiredNetworkState, DesiredOverlayNetwork, RemovedT
 use super::super::plan::{WIREGUARD_INTERFACE, bridge_name, hex, mac_of, vxlan_name};
 use super::super::policy::FIXED as POLICY;
 use super::super::probe::PROBE_MARK;
-use super::super::published::{PortDestination, proxied_of};
-use super::super::reachability::PROBE_ID;
-use super::super::veth::VethPorts;
 use super::dual_stack::{self, ARRIVAL, BRIDGE_SETS, GUARD};
 use super::{ChainRules, RulesetFragment, ipv6};
+use crate::checks::reachability::PROBE_ID;
+use crate::desired::published::{PortDestination, proxied_of};
+use crate::kernel::veth::VethPorts;
 
 /// The firewall mark of packets that arrived through a VXLAN tunnel. The overlay also uses nodes' gateway IP addresses as
 /// firewall marks; this value cannot collide with them, because no gateway has it as its address.

@@ -11,9 +11,9 @@ use std::net::IpAddr;
 use swarm_domain::network::endpoint::BalanceAlgorithm;
 use swarm_domain::service::Protocol;
 
-use super::super::nfnetlink::{encode, message};
 use super::balance::{LoadBalancingRule, SEED};
 use super::{ChainRules, RulesetTransaction, TABLE};
+use crate::kernel::nfnetlink::{encode, message};
 
 /// The size limit of a netlink batch. A smaller batch fits into the kernel's buffers, and the length of each attribute
 /// fits into its 16-bit field.

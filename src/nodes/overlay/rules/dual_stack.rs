@@ -7,8 +7,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use super::super::desired::{DesiredNetworkState, DesiredOverlayNetwork};
 use super::super::plan::{Mac, bridge_name};
-use super::super::veth::VethPorts;
 use super::{ChainRules, RulesetFragment};
+use crate::kernel::veth::VethPorts;
 
 /// The static IPv6 sets and chains of the nftables table `inet swarm`, for dual-stack networks.
 ///

@@ -3,9 +3,9 @@
 
 use super::super::desired::ServiceKey;
 use super::super::port_proxy::ProxiedPort;
-use super::super::published::{PortDestination, PublishedPorts};
 use super::balance::by_ipv6;
 use super::{ChainRules, RulesetFragment};
+use crate::desired::published::{PortDestination, PublishedPorts};
 
 /// The connection mark of IPv6 clients of published ports. `ip6tables` accepts them by this mark, because its `INPUT`
 /// chain sees the redirected port rather than the published one.

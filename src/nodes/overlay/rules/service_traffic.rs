@@ -11,8 +11,8 @@ use std::net::IpAddr;
 use swarm_domain::network::traffic::proxied_ports::ProxiedVipPort;
 use swarm_domain::route::ProxyListener;
 
-use super::super::published::ReverseProxyPorts;
 use super::{ChainRules, RulesetFragment};
+use crate::desired::published::ReverseProxyPorts;
 
 /// The proxied virtual IPs of one address family that have the same port, and their admitted callers.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use swarm_domain::network::endpoint::BalanceAlgorithm;
 use swarm_domain::service::Protocol;
 
 use super::*;
-use crate::published::{PortDestination, PublishedPorts};
+use crate::desired::published::{PortDestination, PublishedPorts};
 
 fn only(key: RulesetFragmentKey, fragment: RulesetFragment) -> RulesetFragments {
     let mut fragments = RulesetFragments::default();

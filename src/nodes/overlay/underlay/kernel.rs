@@ -23,9 +23,9 @@ use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::nat::{KEEPALIVE_SECONDS, WireGuardPeerStats};
 use swarm_domain::network::tunnel::TunnelKey;
 
-use super::super::netlink::{RouteSocket, code, failed as refused};
 use super::super::plan::{LINK_GROUP, WIREGUARD_INTERFACE};
 use super::{Error, PeerConfig, PeerStatsByKey, TunnelConfig, failed};
+use crate::kernel::netlink::{RouteSocket, code, failed as refused};
 
 const EOPNOTSUPP: i32 = 95;
 /// The maximum number of WireGuard peers in one netlink message.

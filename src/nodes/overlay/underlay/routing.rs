@@ -8,12 +8,13 @@ use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, Rule
 use rtnetlink::packet_route::{AddressFamily, IpProtocol};
 use swarm_domain::network::nat::TUNNEL_ADDRESS_RANGES;
 
-use super::super::netlink::RouteSocket;
+use super::super::Error;
 use super::super::plan::{
     FIRST_ROUTING_TABLE, KernelNetworkState, RULE_PRIORITY, WIREGUARD_INTERFACE,
     WireGuardRoutingRule,
 };
-use super::super::{Error, netlink};
+use crate::kernel::netlink;
+use crate::kernel::netlink::RouteSocket;
 
 /// The priority of the rule that routes into the tunnel. The `unreachable` fallback rule follows it.
 const TUNNEL_RULE_PRIORITY: u32 = RULE_PRIORITY - 2;

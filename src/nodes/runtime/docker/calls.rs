@@ -30,13 +30,13 @@ use super::{
 };
 use crate::command::{CommandEvent, StreamedCommand};
 use crate::directories::{self, DataDirectory};
+use crate::docker::models;
 use crate::platform::ImageContentAvailability;
 use crate::{
     ClusterImageSource, Container, ContainerChangeHint, ContainerCreationInput,
     ContainerLogOptions, ContainerPhase, DesiredBridgeNetwork, EngineImageIds, EngineObjectKind,
     EngineVolume, Error, FenceAction, HostsFileStage, LogLine, NameServerChange, PauseState,
-    RootUserMapping, Runtime, StandaloneContainer, SwarmMode, TemporaryPause, docker_models, group,
-    spec, stream,
+    RootUserMapping, Runtime, StandaloneContainer, SwarmMode, TemporaryPause, group, spec, stream,
 };
 
 impl Runtime for DockerRuntime {
@@ -46,7 +46,7 @@ impl Runtime for DockerRuntime {
                 .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move { docker.info().await })
                 .await?;
             let mut devices = self.cdi_devices(&info).await?;
-            let description = docker_models::description(info);
+            let description = models::description(info);
             devices.extend(named_generic_resources(&description.resources, &devices));
             super::devices::truncate(&mut devices);
             Ok(Description { devices, ..description })
@@ -62,7 +62,7 @@ impl Runtime for DockerRuntime {
             let info = self
                 .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move { docker.info().await })
                 .await?;
-            let root = docker_models::container_root(&info);
+            let root = models::container_root(&info);
             *self.root.lock() = Some(root);
             Ok(root)
         })
@@ -86,7 +86,7 @@ impl Runtime for DockerRuntime {
             let info = self
                 .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move { docker.info().await })
                 .await?;
-            Ok(docker_models::swarm_mode(&info))
+            Ok(models::swarm_mode(&info))
         })
     }
 
@@ -102,9 +102,7 @@ impl Runtime for DockerRuntime {
         &'a self,
         network: &'a str,
     ) -> BoxFuture<'a, Result<BTreeMap<[u8; 6], Ipv4Addr>, Error>> {
-        Box::pin(async move {
-            Ok(docker_models::addresses_by_mac(self.inspect_network(network).await?))
-        })
+        Box::pin(async move { Ok(models::addresses_by_mac(self.inspect_network(network).await?)) })
     }
 
     fn set_name_server<'a>(
@@ -227,12 +225,11 @@ impl Runtime for DockerRuntime {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let found = self.clean_and_inspect_network(&plan.name).await;
-            let body =
-                docker_models::network_body(network, plan, self.client().await?.client_version());
+            let body = models::network_body(network, plan, self.client().await?.client_version());
             match found {
-                Ok(found) => match docker_models::check_network(&found, network, plan, &body)? {
-                    docker_models::ExistingNetworkAction::Keep => return Ok(()),
-                    docker_models::ExistingNetworkAction::Replace => {
+                Ok(found) => match models::check_network(&found, network, plan, &body)? {
+                    models::ExistingNetworkAction::Keep => return Ok(()),
+                    models::ExistingNetworkAction::Replace => {
                         self.remove_network(&plan.name).await?
                     }
                 },

@@ -9,7 +9,8 @@ use swarm_domain::cluster_volume::csi::CsiService;
 
 use super::version::prefix;
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT};
-use crate::{Error, request};
+use crate::Error;
+use crate::docker::request;
 
 /// The directory of the plugins' sockets, whatever the engine's `exec-root` is.
 const SOCKET_DIRECTORY: &str = "/run/docker/plugins";

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 
 use super::DockerRuntime;
 use super::exec::command;
-use crate::docker_models::DEFAULT_HEALTH_RETRIES;
+use crate::docker::models::DEFAULT_HEALTH_RETRIES;
 use crate::stream::parse_time;
 use crate::{ContainerChangeHint, Error, spec};
 

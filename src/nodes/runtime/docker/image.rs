@@ -13,12 +13,10 @@ use swarm_domain::volume::image_volume::declared_volumes;
 
 use super::version::prefix;
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT};
+use crate::docker::rate_limit::ImagePullKey;
+use crate::docker::{rate_limit, request};
 use crate::platform::{self, ImageContentAvailability, ImageInspect};
-use crate::rate_limit::ImagePullKey;
-use crate::{
-    ContainerCreationInput, EngineImageIds, Error, credentials, group, pull, rate_limit, request,
-    spec,
-};
+use crate::{ContainerCreationInput, EngineImageIds, Error, credentials, group, pull, spec};
 
 /// Returns the error of a pull that has failed with the service's credentials and with the node's. Either may be the one
 /// that names the cause.

@@ -14,7 +14,8 @@ use tokio::sync::mpsc;
 use self::decoder::LogDecoder;
 use super::DockerRuntime;
 use super::version::prefix;
-use crate::{ContainerLogOptions, Error, LogLine, request};
+use crate::docker::request;
+use crate::{ContainerLogOptions, Error, LogLine};
 
 /// Capacity of the queue of log lines; the engine's stream is blocked while the queue is full.
 const QUEUE_CAPACITY: usize = 256;

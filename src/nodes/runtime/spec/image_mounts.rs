@@ -1,5 +1,5 @@
 //! The engine's side of image mounts. The agent unpacks the image and mounts it at a mount point on the host
-//! (`agent/image_mounts`), and the container gets a read-only bind mount of that mount point.
+//! (`agent/mounts/image_mounts`), and the container gets a read-only bind mount of that mount point.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
 //! The engine's side of subpath mounts. The pause container mounts the whole volume, the agent mounts the subpath at a
-//! mount point on the host (`agent/subpaths`), and the container gets a bind mount of that mount point.
+//! mount point on the host (`agent/mounts/subpaths`), and the container gets a bind mount of that mount point.
 
 use std::path::{Path, PathBuf};
 

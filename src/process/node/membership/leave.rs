@@ -5,7 +5,7 @@ use swarm_domain::NodeId;
 use swarm_runtime::spec;
 
 use super::{NodeHandle, NodeMembershipState, RunningNode, internal};
-use crate::record::MembershipRecord;
+use crate::membership::record::MembershipRecord;
 use crate::{manager, worker};
 
 impl NodeHandle {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use swarm_health::shortage::{HostResource, HostResourceReading};
+use swarm_health::nodes::shortage::{HostResource, HostResourceReading};
 
 /// The number of memory cgroups that cgroup v1 supports.
 const MAX_MEMORY_CGROUPS: u64 = 65_535;

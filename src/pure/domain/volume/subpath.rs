@@ -1,6 +1,6 @@
 //! Mounts of a file or directory inside a volume: `VolumeOptions.Subpath` of Docker, `subPath` of Kubernetes.
 //!
-//! The agent mounts subpaths itself (`agent/subpaths`), because Docker Engine has them only from version 26.
+//! The agent mounts subpaths itself (`agent/mounts/subpaths`), because Docker Engine has them only from version 26.
 
 use serde_json::{Value, json};
 

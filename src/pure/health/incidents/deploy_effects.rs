@@ -9,7 +9,7 @@ use swarm_domain::stack::DeployRecord;
 use swarm_domain::{Service, Task, TaskState, Timestamp};
 use swarm_state::State;
 
-use crate::progress::progress;
+use crate::services::progress::progress;
 use crate::services::service_health_at;
 
 /// A task that has lasted this long has worked, even with a health check that takes minutes to fail.

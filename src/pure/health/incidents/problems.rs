@@ -8,10 +8,10 @@ use swarm_state::State;
 
 use super::observation::{Observation, cause, service_cause};
 use crate::problems::{Cause, Finding, NodeFault, Problem, group, title, title_of_alarm};
-use crate::reasons::ReasonKind;
 use crate::report::summarize;
 use crate::responses::outage::{self, OUTAGE_TIME, is_for_lack_of_tasks};
-use crate::task_failures::current_failures;
+use crate::services::reasons::ReasonKind;
+use crate::services::task_failures::current_failures;
 use crate::{Alarm, AlarmName, HealthInputs, RaisedAlarm, ServiceHealth, Severity};
 
 /// `conditions` includes the alarms whose delay has not passed, so that a new leader takes no incident for ended.

@@ -56,7 +56,9 @@ fn without_alarms(
     level_of: &dyn Fn(&str) -> Option<HealthLevel>,
 ) -> Indicator {
     let serves = |name: &str| {
-        state.service_named(name).is_none_or(|it| crate::progress::progress(state, it).running > 0)
+        state
+            .service_named(name)
+            .is_none_or(|it| crate::services::progress::progress(state, it).running > 0)
     };
     if !row.members.iter().any(|it| serves(&it.service)) {
         let worst = row.members.iter().filter_map(|it| level_of(&it.service)).min();

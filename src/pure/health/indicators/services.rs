@@ -11,7 +11,7 @@ use swarm_state::State;
 use super::HealthLevel::{Critical, Healthy, Inactive, Progressing, Warning};
 use super::{HealthLevel, Indicator};
 use crate::problems::Cause;
-use crate::progress::progress;
+use crate::services::progress::progress;
 use crate::{AlarmName, HealthReport, RaisedAlarm, ServiceHealth};
 
 pub(super) fn of_services(

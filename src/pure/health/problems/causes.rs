@@ -15,12 +15,12 @@ use swarm_state::State;
 use swarm_state::volumes::placer::VolumePlacementResolver;
 
 use crate::alarm::{Alarm, AlarmName};
-use crate::data::unavailable::{UnavailableVolume, unavailable_volumes};
 use crate::facts::{HealthInputs, NodeLifecyclePhase, name_of};
-use crate::progress::progress_with_slots;
 use crate::responses::outage::is_for_lack_of_tasks;
 use crate::services::ServiceHealth;
+use crate::services::progress::progress_with_slots;
 use crate::tracker::RaisedAlarm;
+use crate::volumes::data::unavailable::{UnavailableVolume, unavailable_volumes};
 
 /// What several alarms and symptoms can have in common. Equally severe problems are listed in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

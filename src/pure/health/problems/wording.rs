@@ -9,11 +9,11 @@ use swarm_state::references::removal_command;
 
 use super::{Cause, Finding, NodeFault, Problem, Remedy, Risk};
 use crate::alarm::{Alarm, AlarmName, Severity};
-use crate::data::unavailable::UnavailableVolume;
 use crate::nodes::in_parentheses;
-use crate::reasons::ReasonKind;
 use crate::report::ClusterSummary;
 use crate::services::ServiceHealth;
+use crate::services::reasons::ReasonKind;
+use crate::volumes::data::unavailable::UnavailableVolume;
 
 pub(super) const NO_CHANGES: &str =
     "nothing can be changed, and failed tasks and nodes are not replaced";

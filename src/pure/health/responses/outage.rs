@@ -9,7 +9,7 @@ use swarm_state::State;
 
 use super::window::{Batch, KEPT, LATEST, RECENT, Window};
 use crate::alarm::{Alarm, AlarmName};
-use crate::progress::progress;
+use crate::services::progress::progress;
 
 /// For how long most requests must fail.
 pub(crate) const OUTAGE_TIME: Duration = Duration::from_secs(60);

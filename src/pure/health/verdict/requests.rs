@@ -9,8 +9,8 @@ use swarm_domain::service::verdict::{Symptom, TaskFailure, Verdict, VerdictCause
 use swarm_domain::{Format, Timestamp};
 
 use super::rollout::Rollout;
-use crate::backends::FailingBackends;
 use crate::responses::check::awaits_repetition;
+use crate::routes::backends::FailingBackends;
 
 /// How long running tasks may listen on no port or fail the route's health check, since they may still be starting.
 const ROUTE_START_TIMEOUT: Duration = Duration::from_secs(120);

@@ -13,8 +13,8 @@ use swarm_domain::task::Slot;
 use swarm_domain::{Service, ServiceSpec, Task, TaskState, Timestamp};
 use swarm_state::State;
 
-use crate::progress::{is_counted, progress, progress_of_tasks};
-use crate::workers::{has_finished_run, slots_between_runs};
+use crate::services::progress::{is_counted, progress, progress_of_tasks};
+use crate::services::workers::{has_finished_run, slots_between_runs};
 
 /// The shortest monitor period of a service with a route. In this time, its node reports a closed port.
 const MIN_ROUTE_MONITOR_PERIOD: Duration = Duration::from_secs(3);

@@ -7,7 +7,7 @@ use swarm_domain::task::Slot;
 use super::{SchedulingContext, kind};
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
-use crate::{claims, cluster_volumes};
+use crate::volumes::{claims, cluster_volumes};
 
 /// The node and the devices that the scheduler has chosen for a task.
 pub(super) struct TaskPlacement {

@@ -6,9 +6,9 @@ use swarm_domain::cluster_volume::ClusterVolume;
 use swarm_domain::{NodeId, Task};
 use swarm_state::cluster_volumes::placement::ClusterVolumeObstacle;
 
-use crate::cluster_volumes::ClusterVolumeNeeds;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
+use crate::volumes::cluster_volumes::ClusterVolumeNeeds;
 
 /// The nodes on which a pending task can get its cluster volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

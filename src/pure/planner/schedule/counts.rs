@@ -13,9 +13,10 @@ use super::{
     FAILURES_WINDOW, MAX_RECENT_FAILURES, PendingTaskGroup, PerNodeReplicaCountScope, kind,
 };
 use crate::facts::SpecVersionSchedulingInfo;
+use crate::networks::gateways;
+use crate::nodes::node_loss;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
-use crate::{gateways, node_loss};
 
 /// The number of tasks of one service on each node. The value is reused from one service to the next, and only the
 /// entries of the previous service's nodes are reset.

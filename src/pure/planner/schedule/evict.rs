@@ -23,10 +23,10 @@ use super::{
     node_range,
 };
 use crate::facts::SpecVersionSchedulingInfo;
-use crate::node_loss;
+use crate::nodes::node_loss;
 use crate::pass::PlanningPass;
+use crate::pass::task_usage::ResourceNeedsCache;
 use crate::service_plan::ServicePlan;
-use crate::task_usage::ResourceNeedsCache;
 
 /// A running task that could be evicted.
 struct EvictionCandidate {

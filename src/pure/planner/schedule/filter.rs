@@ -8,7 +8,7 @@ use swarm_state::scheduling::topology::SpreadLimitSource;
 
 use super::usage::NodeReservations;
 use super::{PendingTaskGroup, SchedulingContext, kind, node_range};
-use crate::gateways;
+use crate::networks::gateways;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
 

@@ -7,10 +7,10 @@ use swarm_domain::TaskState;
 
 use super::filter::filter_input;
 use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts};
-use crate::node_loss::is_protected;
+use crate::nodes::node_loss::is_protected;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
-use crate::update_slots::starts_first;
+use crate::update::update_slots::starts_first;
 
 /// The note in a rolling update's status message when old tasks stop first to free their host ports.
 const PORTS_MESSAGE: &str = "old tasks stop first, as new ones need their host ports";

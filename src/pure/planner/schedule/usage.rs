@@ -11,12 +11,12 @@ use swarm_state::scheduling::affinity::ServiceAffinity;
 use swarm_state::scheduling::fit::{NodeAllocation, ResourceRequests};
 
 use super::score::room;
-use crate::pass::{NodeSummary, PlannerNodeTable, PlanningPass};
-use crate::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
-use crate::sorted_cursor::SortedCursor;
-use crate::task_usage::{
+use crate::pass::sorted_cursor::SortedCursor;
+use crate::pass::task_usage::{
     NodeUsage, ResourceNeedsCache, SparseResources, add_usage, is_unmeasured, remove_usage,
 };
+use crate::pass::{NodeSummary, PlannerNodeTable, PlanningPass};
+use crate::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 
 /// The share of its node, in percent, that a task is assumed to use until the node's measurements include it.
 const UNMEASURED_TASK_PERCENT: u32 = 5;

@@ -15,10 +15,10 @@ use swarm_state::volumes::placement::{
 };
 
 use super::cluster_volumes::ClusterVolumeAffinity;
-use crate::data::tied_volumes;
-use crate::fence;
+use crate::nodes::fence;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
+use crate::volumes::data::tied_volumes;
 
 /// How long the scheduler waits after a change to a stack before it chooses nodes for the stack's new volumes. Clients
 /// create and update one service after the other, and the node must suit all services that share the volume.

@@ -14,7 +14,7 @@ use swarm_domain::{Service, ServiceSpec, SpecVersion, Task};
 use super::set_status;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
-use crate::update_slots::policy;
+use crate::update::update_slots::policy;
 
 /// The maximum number of characters of a failed task's error that go into the update's message.
 const MAX_REASON_LENGTH: usize = 300;

@@ -11,7 +11,7 @@ use super::failure_action::{Failure, apply_failure_action, edit_cause};
 use super::set_status;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
-use crate::update_slots::{SlotUpdateState, is_active, policy};
+use crate::update::update_slots::{SlotUpdateState, is_active, policy};
 
 /// Whether the update must stop no further old task, nor complete, until the check is decided.
 pub(super) fn holds_update(plan: &ServicePlan) -> bool {

@@ -5,7 +5,7 @@ use swarm_domain::network::rule::{NetworkRule, PolicyDecision, RuleVerdict};
 use swarm_domain::{Service, ServiceSpec};
 
 use super::{AuthorizationResult, Authorizer};
-use crate::authorship::stored_rules;
+use crate::access::authorship::stored_rules;
 
 impl Authorizer<'_> {
     /// Authorizes the network policy rules that a service has after a change; `spec` is its spec after the change.

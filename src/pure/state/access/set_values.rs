@@ -10,7 +10,7 @@ use swarm_domain::text::shell;
 
 use super::system_secrets::backup_credentials;
 use super::{AuthorizationResult, Authorizer};
-use crate::set_values::references;
+use crate::secrets::set_values::references;
 use crate::{Change, Object, SecretOrConfig, SecretOrConfigConsumer, State};
 
 impl State {

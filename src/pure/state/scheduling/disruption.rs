@@ -1,4 +1,4 @@
-//! The state of a service's disruption budget, for reports. The planner enforces the budget (`planner/disruption`).
+//! The state of a service's disruption budget, for reports. The planner enforces the budget (`planner/nodes/disruption`).
 
 use swarm_domain::node::Availability;
 use swarm_domain::service::disruption::{DisruptionStatus, describe_availability};

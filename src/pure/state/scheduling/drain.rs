@@ -1,4 +1,4 @@
-//! Describes what becomes of the tasks that must leave their node. The planner moves them (`planner/drain`).
+//! Describes what becomes of the tasks that must leave their node. The planner moves them (`planner/nodes/drain`).
 //!
 //! The preview of a drain (`planner/preview`) and the progress of a real one both use this description.
 

@@ -2,7 +2,7 @@
 //! takes the place of the copy on a lost node. A node that is up gives its volumes away in a `handover`.
 //!
 //! The volumes of a [`VolumeGroup`] have their standby copies on one node and of one point in time, and fail over together.
-//! The decision moves only the data. The planner's fence (`planner/fence`) also holds back the next task of each slot.
+//! The decision moves only the data. The planner's fence (`planner/nodes/fence`) also holds back the next task of each slot.
 
 mod attempts;
 mod fencing;

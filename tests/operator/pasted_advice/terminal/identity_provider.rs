@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::{Value, from_value, json};
-use swarm_app::logins::issuers::{OidcClient, TokenResponse};
+use swarm_app::access::logins::issuers::{OidcClient, TokenResponse};
 use swarm_domain::access::{DiscoveryDocument, IdentityProvider, JwtClaims, PendingLogin};
 use swarm_domain::text::base64;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};

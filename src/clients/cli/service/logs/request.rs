@@ -13,7 +13,7 @@ use swarm_values::UsageError;
 
 use super::LogFlags;
 use super::search::{LogAttributes, LogSearch};
-use crate::events::unix_time;
+use crate::monitoring::events::unix_time;
 use crate::os;
 
 /// The service or task whose logs are read.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use swarm_api_types::git_sources::{ApiGitSource, GitAllowRequest, GitCheckResponse};
+use swarm_api_types::stacks::git_sources::{ApiGitSource, GitAllowRequest, GitCheckResponse};
 use swarm_client::os::{self, MonotonicInstant};
 use swarm_client::{ApiError, auth, is_not_found};
 use swarm_domain::Nanos;

@@ -1,7 +1,7 @@
 //! `swarm stack git ls` and `inspect`.
 
 use clap::Args;
-use swarm_api_types::git_sources::ApiGitSource;
+use swarm_api_types::stacks::git_sources::ApiGitSource;
 use swarm_domain::git_source::{GitBranch, GitCommit};
 use swarm_values::units;
 

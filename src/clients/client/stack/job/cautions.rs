@@ -1,6 +1,6 @@
 //! The reasons why a planned change of a stack may not last, or not have the expected effect.
 
-use swarm_api_types::stack_history::DeploySummary;
+use swarm_api_types::stacks::stack_history::DeploySummary;
 use swarm_domain::secret::database_password;
 use swarm_domain::stack::{DeploySource, StackSnapshot};
 

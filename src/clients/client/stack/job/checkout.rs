@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
-use swarm_api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
+use swarm_api_types::stacks::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
 use swarm_domain::cluster::stack_limits::StackPermission;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::container::registry::registry_of;

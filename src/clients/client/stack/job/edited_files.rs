@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_api_types::stack_jobs::{
+use swarm_api_types::stacks::stack_jobs::{
     KeptStackInput, KeptStackInputKind, StackFileMessage, StackPlanResponse, StackVariable,
     StackVariableSource,
 };

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::anyhow;
-use swarm_api_types::git_sources::ApiGitSource;
-use swarm_api_types::stack_history::StackHistoryResponse;
-use swarm_api_types::stack_jobs::{StackFileMessage, StackPlanResponse};
-use swarm_api_types::stack_variables::{
+use swarm_api_types::stacks::git_sources::ApiGitSource;
+use swarm_api_types::stacks::stack_history::StackHistoryResponse;
+use swarm_api_types::stacks::stack_jobs::{StackFileMessage, StackPlanResponse};
+use swarm_api_types::stacks::stack_variables::{
     StoredVariablesEdit, UpdateStoredVariablesRequest, VariablesDeployment, VariablesPlan,
 };
 use swarm_domain::stack::variables::{StoredVariables, UnconfirmedVariables};

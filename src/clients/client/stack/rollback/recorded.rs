@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use serde_json::json;
-use swarm_api_types::stack_history::{DeploySummary, StackSnapshotResponse};
+use swarm_api_types::stacks::stack_history::{DeploySummary, StackSnapshotResponse};
 use swarm_domain::ServiceSpec;
 use swarm_domain::access::stack_of;
 use swarm_domain::collections::CollectMap as _;

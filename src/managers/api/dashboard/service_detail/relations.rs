@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api_types::service_detail::{ServiceCanaryRow, ServiceMountRow};
+use swarm_api_types::services::service_detail::{ServiceCanaryRow, ServiceMountRow};
 use swarm_app::Caller;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::Mount;
 use swarm_domain::network::rule::RulePeer;
 use swarm_domain::{Service, ServiceSpec};
-use swarm_health::canary_promotion::runs_same_version;
+use swarm_health::services::canary_promotion::runs_same_version;
 use swarm_state::State;
 
 /// Returns the mounts of all containers of a spec.

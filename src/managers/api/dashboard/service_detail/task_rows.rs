@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use swarm_api_types::service_detail::{ServiceTaskRow, TaskRowRole};
+use swarm_api_types::services::service_detail::{ServiceTaskRow, TaskRowRole};
 use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::task::Slot;
 use swarm_domain::task::exit_status::ProcessExit;

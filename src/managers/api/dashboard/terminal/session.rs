@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
-use swarm_api_types::terminal::{
+use swarm_api_types::tasks::terminal::{
     FLOW_CONTROL_WINDOW_BYTES, TerminalEndReason, TerminalEvent, TerminalRequest,
 };
 use swarm_domain::TaskId;

@@ -11,7 +11,7 @@ use http::{Method, Request};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use serde_json::json;
-use swarm_api_types::one_off::TerminalSize;
+use swarm_api_types::services::one_off::TerminalSize;
 use swarm_domain::NodeId;
 use swarm_domain::backup::preset::DatabasePreset;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 
 use serde_json::Value;
-use swarm_app::attachments::{bridge, dns_names, release};
+use swarm_app::networks::attachments::{bridge, dns_names, release};
 use swarm_domain::task::LABEL_SERVICE_NAME;
 use swarm_domain::task::attachment::{AttachmentRequest, LABEL};
 use swarm_domain::text::url::escape;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
-use swarm_app::network_request::VNI;
+use swarm_app::networks::request::VNI;
 use swarm_domain::network::mac_text;
 use swarm_domain::task::TaskAddress;
 use swarm_domain::{AssignmentSet, Network, NodeId, Service, TaskState};

@@ -13,7 +13,7 @@ use swarm_domain::service::update_cause::UpdateFailure;
 use swarm_domain::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
 use swarm_domain::task::TaskAddress;
 use swarm_domain::{TaskState, Timestamp};
-use swarm_health::progress::is_counted;
+use swarm_health::services::progress::is_counted;
 use swarm_health::{LocalImageIndex, RouteConflictWarnings};
 use swarm_state::State;
 
@@ -39,7 +39,7 @@ fn put_autoscaling(members: &mut Map<String, Value>, state: &State, service: &Se
 
 /// Adds to a service's JSON the reason why its running tasks cannot serve requests from the reverse proxy.
 fn put_route_failure(members: &mut Map<String, Value>, state: &State, service: &Service) {
-    if let Some(failing) = swarm_health::backends::FailingBackends::of(state, service) {
+    if let Some(failing) = swarm_health::routes::backends::FailingBackends::of(state, service) {
         let failure = RouteFailure {
             message: failing.message(),
             is_misconfigured: failing.is_misconfigured(),
@@ -90,7 +90,7 @@ pub(crate) fn service(
         let sources = unmounted.iter().map(|it| it.location.source.as_str());
         put(&mut members, "UnmountedSources", sources.collect());
     }
-    let warnings = swarm_app::service_warnings::lasting(state, service, route_conflicts);
+    let warnings = swarm_app::services::warnings::lasting(state, service, route_conflicts);
     if !warnings.is_empty() {
         put(&mut members, "Warnings", warnings.into());
     }

@@ -6,7 +6,7 @@ use swarm_domain::service::placement::Placement;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::service::{Mode, PortConfig};
 use swarm_domain::{Labels, Service, ServiceId};
-use swarm_health::progress::progress;
+use swarm_health::services::progress::progress;
 use swarm_state::State;
 
 use super::job;

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use http::Request;
 use serde_json::Value;
-use swarm_app::attachments::bridge;
+use swarm_app::networks::attachments::bridge;
 use swarm_domain::access::swarm_api::{ENGINE, LABEL_API, is_socket};
 use swarm_domain::network::{BRIDGE_PREFIX, mac_text};
 use swarm_domain::task::attachment::LABEL;

@@ -3,7 +3,8 @@
 
 use http::{Method, Uri};
 use swarm_api_types::membership::OMIT_JOIN_TOKENS;
-use swarm_app::{lookup, slots};
+use swarm_app::lookup;
+use swarm_app::services::slots;
 use swarm_domain::access::audit::AuditEvent;
 use swarm_domain::text::url;
 use swarm_state::View;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::response::Response;
 use swarm_api_types::audit::{KeyUsageResponse, RecordedKeyUse};
-use swarm_app::accounts::access;
+use swarm_app::access::accounts::access;
 use swarm_domain::Timestamp;
 use swarm_domain::access::audit::{AuditEvent, AuditRecord};
 use swarm_domain::collections::CollectMap as _;

@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde_json::Map;
 use swarm_api_types::audit::{AuditLogVerificationResponse, AuditRecordResponse};
-use swarm_app::accounts;
+use swarm_app::access::accounts;
 use swarm_dispatcher::AuditVerification;
 use swarm_domain::Timestamp;
 use swarm_domain::access::audit::{AuditEvent, AuditLimits, AuditRecord};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use prost::Message;
 use serde_json::Value;
-use swarm_app::git_sources::output::GitDeployOutput;
+use swarm_app::stacks::git_sources::output::GitDeployOutput;
 use swarm_domain::text::base64;
 
 /// The number of output lines that the error of a failed build quotes.

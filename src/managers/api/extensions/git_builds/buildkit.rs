@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::{Method, Request};
 use serde_json::{Map, Value};
-use swarm_app::git_sources::output::GitDeployOutput;
+use swarm_app::stacks::git_sources::output::GitDeployOutput;
 use swarm_domain::NodeId;
 use swarm_domain::git_source::GitSource;
 use swarm_domain::text::url;

@@ -7,7 +7,7 @@
 use axum::body::Body;
 use http::{Method, Request};
 use serde_json::{Value, json};
-use swarm_app::git_sources::output::GitDeployOutput;
+use swarm_app::stacks::git_sources::output::GitDeployOutput;
 use swarm_domain::NodeId;
 use swarm_domain::text::url;
 use swarm_state::BuilderNode;

@@ -5,7 +5,7 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode, header};
-use swarm_api_types::browser::PAGE_SECRET_HEADER;
+use swarm_api_types::accounts::browser::PAGE_SECRET_HEADER;
 use swarm_api_types::volumes::DetachedVolumeOperation;
 use swarm_app::volumes::dumps;
 use swarm_app::volumes::steps::ProgressEvent;

@@ -7,10 +7,10 @@
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Redirect, Response};
 use http::{HeaderMap, StatusCode, header};
-use swarm_api_types::browser::cookie as request_cookie;
-use swarm_api_types::login::LoginProvider;
-use swarm_app::logins::browser::{self, SessionCredentials};
-use swarm_app::logins::code_flow::{
+use swarm_api_types::accounts::browser::cookie as request_cookie;
+use swarm_api_types::accounts::login::LoginProvider;
+use swarm_app::access::logins::browser::{self, SessionCredentials};
+use swarm_app::access::logins::code_flow::{
     self, AuthorizationRequest, AuthorizationResponse, LOGIN_TIMEOUT,
 };
 use swarm_domain::access::PendingLogin;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use swarm_app::authorization::{self, PermissionScope};
+use swarm_app::access::authorization::{self, PermissionScope};
 use swarm_domain::access::{Account, Credential};
 use swarm_domain::{Labels, ServiceId, TaskId};
 use swarm_state::View;

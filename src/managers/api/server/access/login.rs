@@ -6,12 +6,12 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use swarm_api_types::browser as browser_rules;
-use swarm_api_types::login::{
+use swarm_api_types::accounts::browser as browser_rules;
+use swarm_api_types::accounts::login::{
     CallerResponse, ClusterPermission, ExchangedToken, LoginRequest, LoginResponse,
 };
-use swarm_app::logins::browser::{self, SESSION_TTL};
-use swarm_app::logins::exchange;
+use swarm_app::access::logins::browser::{self, SESSION_TTL};
+use swarm_app::access::logins::exchange;
 use swarm_app::{Caller, ErrorKind};
 use swarm_domain::Timestamp;
 use swarm_domain::access::{AccessRole, AccessSpec, Credential, Permission, RoleGrant};

@@ -8,7 +8,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use http::Request;
 use swarm_app::Caller;
-use swarm_app::audit::{AuditActor, NodeSocketClient};
+use swarm_app::access::audit::{AuditActor, NodeSocketClient};
 
 use super::super::route_entry::NodeSocketAccess;
 use super::run_audited;

@@ -8,7 +8,7 @@ use swarm_api_types::accounts::{
     CreateIdentityProviderRequest, CreatedIdentityProvider, IdentityProviderResponse,
     UpdateIdentityProviderRequest,
 };
-use swarm_app::accounts::{self, ProviderUpdate, access};
+use swarm_app::access::accounts::{self, ProviderUpdate, access};
 use swarm_domain::access::IdentityProvider;
 use swarm_domain::secret::Sensitive;
 

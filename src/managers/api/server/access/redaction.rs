@@ -7,7 +7,7 @@ use http::header;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use swarm_app::authorization::{self, PermissionScope, ResourceKind};
+use swarm_app::access::authorization::{self, PermissionScope, ResourceKind};
 use swarm_domain::access::{Account, AccountOrigin, NO_LABELS, Permission};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::secret::masking::{HIDDEN, masked_label, masked_variable};

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use axum::body::Body;
 use http::Method;
 use serde_json::json;
-use swarm_app::authorization::{PermissionScope, ResourceKind};
+use swarm_app::access::authorization::{PermissionScope, ResourceKind};
 use swarm_domain::access::{AccessRole, Account, Permission, RoleGrant, STACK};
 use swarm_domain::{Labels, ServiceSpec};
 use swarm_state::State;

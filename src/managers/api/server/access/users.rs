@@ -12,10 +12,11 @@ use swarm_api_types::accounts::{
     CreatedAccount, IssueKeyRequest, IssuedCredential, RemoteApiAccessDetails,
     UpdateAccountRequest,
 };
-use swarm_app::accounts::{
+use swarm_app::access::accounts::{
     self, AccessKeySecret, AccountUpdate, CreateKeyRequest, RemoteApiConnectionInfo, access,
 };
-use swarm_app::{authorization, dashboard_route};
+use swarm_app::access::authorization;
+use swarm_app::routes::dashboard_route;
 use swarm_domain::Timestamp;
 use swarm_domain::access::{AccessKey, Account};
 

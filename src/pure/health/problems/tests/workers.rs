@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::indicators::HealthLevel;
-use crate::task_failures::current_failures;
+use crate::services::task_failures::current_failures;
 
 /// Adds `web2` with a restart delay. It has failed once and then exited with 0 at once, and its next task is prepared.
 fn between_runs(delay_seconds: u64) -> Fixture {

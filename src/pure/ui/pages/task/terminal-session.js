@@ -1,4 +1,4 @@
-// Connects a terminal emulator to a shell in a task's container. src/pure/api_types/terminal.rs describes the messages.
+// Connects a terminal emulator to a shell in a task's container. src/pure/api_types/tasks/terminal.rs describes the messages.
 
 import { apiPath, openWebSocket, withQuery } from "../../lib/api.js";
 

@@ -1,0 +1,4 @@
+//! The use cases of the reverse proxy's host names.
+
+pub mod dashboard_route;
+pub mod pauses;

@@ -1,0 +1,50 @@
+//! The scripts that dump and load databases in their containers.
+//!
+//! A script loads the whole dump beside the live data and only then switches to it, so it may be killed, or lose its input, at
+//! any time. A dump's first bytes tell which preset loads it. Later releases must load the dumps that these scripts write.
+
+use swarm_domain::backup::preset::DatabasePreset;
+
+const COMMON: &str = include_str!("presets/common.sh");
+
+/// The functions that every preset's script has.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum PresetFunction {
+    /// Writes a dump.
+    Dump,
+    /// Replaces the server's data with the dump on its input.
+    Load,
+    /// Waits until the server has started and accepts the login.
+    Ready,
+    /// Loads the dump on its input, checks that its content is there, and prints a summary.
+    Verify,
+}
+
+/// The arguments of `sh` that call a function of a preset's script. The script is also an argument, to start itself again.
+pub(crate) fn arguments(preset: DatabasePreset, function: PresetFunction) -> Vec<String> {
+    let function = match function {
+        PresetFunction::Dump => "dump",
+        PresetFunction::Load => "load",
+        PresetFunction::Ready => "ready",
+        PresetFunction::Verify => "verify",
+    };
+    let own = match preset {
+        DatabasePreset::Postgres => include_str!("presets/postgres.sh"),
+        DatabasePreset::Mysql => include_str!("presets/mysql.sh"),
+        DatabasePreset::Redis => include_str!("presets/redis.sh"),
+    };
+    let script = [COMMON, own].concat();
+    ["-c", r#"eval "$1"; "$2""#, "sh", &script, function].map(str::to_owned).to_vec()
+}
+
+/// Returns the preset that loads a dump with this beginning.
+pub(crate) fn of_dump(beginning: &[u8]) -> Option<DatabasePreset> {
+    let signatures = [
+        ("-- swarm preset postgres 1\n", DatabasePreset::Postgres),
+        ("-- swarm preset mysql 1\n", DatabasePreset::Mysql),
+        ("REDIS0", DatabasePreset::Redis),
+        ("VALKEY0", DatabasePreset::Redis),
+    ];
+    let found = signatures.into_iter().find(|(text, _)| beginning.starts_with(text.as_bytes()));
+    found.map(|(_, preset)| preset)
+}
