@@ -22,9 +22,10 @@ use swarm_domain::{
 };
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_runtime::model::FakeRuntime;
+use swarm_runtime::spec::group;
 use swarm_runtime::{
     ContainerCreationInput, ContainerHealth, ContainerLogOptions, ContainerPhase,
-    DesiredBridgeNetwork, Error, NodeInfo, Runtime, docker, group,
+    DesiredBridgeNetwork, Error, NodeInfo, Runtime, docker,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -18,6 +18,7 @@ use swarm_domain::{Cluster, ClusterId, NodeId, Timestamp};
 use swarm_env::crypto;
 use time::OffsetDateTime;
 
+use super::certificate::certificates;
 use super::{Certificate, IdentityError, NodeIdentity, node_id_of, role_name};
 
 /// Minimum validity period of a node certificate, the same as in Docker.
@@ -189,26 +190,6 @@ pub fn issue(
         certificate_pem = format!("{}\n{}", certificate_pem.trim_end(), rotation.cross_pem);
     }
     Ok(IssuedCertificate { certificate_pem, root_pem: cluster.roots_pem() })
-}
-
-/// The SHA-256 digest of all root certificates of a PEM text, in their order. For a single
-/// certificate it equals [`digest`].
-pub fn trust_digest(roots_pem: &str) -> Result<[u8; 32], IdentityError> {
-    let mut hasher = crypto::Hasher::new();
-    for root in certificates(roots_pem)? {
-        hasher.update(&root);
-    }
-    Ok(hasher.finish())
-}
-
-/// Parses all certificates in a PEM text. Fails if there is none.
-pub(super) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
-    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    match parsed {
-        Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err(IdentityError::Authority("no PEM certificate".to_owned())),
-        Err(error) => Err(IdentityError::Authority(format!("no PEM certificate: {error}"))),
-    }
 }
 
 /// The SHA-256 digest of a root certificate, as join tokens carry it.

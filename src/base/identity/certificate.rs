@@ -184,3 +184,23 @@ fn only<'a>(mut values: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>) -> 
     let value = values.next()?.as_str().ok()?;
     values.next().is_none().then_some(value)
 }
+
+/// Parses all certificates in a PEM text. Fails if there is none.
+pub(super) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
+    let parsed: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+    match parsed {
+        Ok(all) if !all.is_empty() => Ok(all),
+        Ok(_) => Err(IdentityError::Authority("no PEM certificate".to_owned())),
+        Err(error) => Err(IdentityError::Authority(format!("no PEM certificate: {error}"))),
+    }
+}
+
+/// The SHA-256 digest of all root certificates of a PEM text, in their order. For a single
+/// certificate it equals [`digest`].
+pub fn trust_digest(roots_pem: &str) -> Result<[u8; 32], IdentityError> {
+    let mut hasher = crypto::Hasher::new();
+    for root in certificates(roots_pem)? {
+        hasher.update(&root);
+    }
+    Ok(hasher.finish())
+}

@@ -20,7 +20,8 @@ use swarm_env::crypto::tls_provider;
 
 use super::IdentityError;
 use super::any_certificate::AnyCertVerifier;
-use super::authority::{CLOCK_SKEW_ALLOWANCE, ROOT_VALIDITY, certificates, date, failed, issuer};
+use super::authority::{CLOCK_SKEW_ALLOWANCE, ROOT_VALIDITY, date, failed, issuer};
+use super::certificate::certificates;
 use super::tls::{ServerTls, roots, time};
 
 /// Validity of a manager's server certificate; managers replace it long before it expires.

@@ -18,7 +18,7 @@ mod rotation_tests;
 #[cfg(test)]
 mod tests;
 
-pub use certificate::{Certificate, NodeKey, node_id_of, site_request};
+pub use certificate::{Certificate, NodeKey, node_id_of, site_request, trust_digest};
 pub use clients::{ClientCertificate, client_root, issue_client_certificate, remote_api_tls};
 pub use credentials::{
     CertificateDir, Credentials, PrivateKeyEncryptionState, bootstrap_cluster,

@@ -14,7 +14,7 @@ use swarm_env::crypto::EncryptionKey;
 use swarm_env::{Clock, Env};
 use swarm_state::fixtures;
 
-use super::*;
+use super::{certificate, *};
 
 fn clock() -> Arc<dyn Clock> {
     Env::system().clock
@@ -154,7 +154,7 @@ fn connections_of_a_retired_root_are_detected() {
     let a = first();
     let b = rotating(&a);
     let c = switched(&b);
-    let chain = |of: &Cluster| authority::certificates(&credentials(of).certificate_pem).unwrap();
+    let chain = |of: &Cluster| certificate::certificates(&credentials(of).certificate_pem).unwrap();
     let (now, new) = (clock().now(), member(&c));
     assert!(!new.trusts_chain(&chain(&a), now), "signed by the old root");
     assert!(new.trusts_chain(&chain(&b), now) && new.trusts_chain(&chain(&c), now));
@@ -197,8 +197,8 @@ fn credentials_with_a_chain_round_trip() {
             assert_eq!(count(&found.certificate_pem), count(&given.certificate_pem));
             assert_eq!(count(&found.root_pem), count(&given.root_pem));
             assert_eq!(
-                authority::trust_digest(&found.root_pem),
-                authority::trust_digest(&cluster.roots_pem())
+                certificate::trust_digest(&found.root_pem),
+                certificate::trust_digest(&cluster.roots_pem())
             );
             assert_eq!(store.protection().unwrap(), Some(protection));
             let text = std::fs::read_to_string(&file).unwrap();

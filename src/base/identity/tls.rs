@@ -71,7 +71,7 @@ impl Identity {
         let key = PrivateKeyDer::from_pem_slice(parts.key_pem.expose())
             .map_err(|error| IdentityError::Key(error.to_string()))?;
         let roots = roots(&parts.root_pem)?;
-        let chain = super::authority::certificates(&parts.certificate_pem)?;
+        let chain = super::certificate::certificates(&parts.certificate_pem)?;
         check_signatures(&chain, &parts.root_pem)?;
         let mismatch = |error: Error| IdentityError::Mismatch(error.to_string());
         let verifier = WebPkiClientVerifier::builder_with_provider(
@@ -102,7 +102,7 @@ impl Identity {
 
     /// Returns the digest of the root CA certificates that the node trusts.
     pub fn trust_digest(&self) -> Result<[u8; 32], IdentityError> {
-        super::authority::trust_digest(&self.root_pem)
+        super::certificate::trust_digest(&self.root_pem)
     }
 
     /// The roots that the node trusts, DER.
@@ -112,7 +112,7 @@ impl Identity {
 
     /// The root certificates of a PEM text, DER.
     pub fn roots_of(pem: &str) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
-        super::authority::certificates(pem)
+        super::certificate::certificates(pem)
     }
 
     /// Whether a peer's certificate, with the rest of the chain that the peer sent, still leads to
@@ -293,7 +293,7 @@ fn finished(mut client: ClientConfig) -> Arc<ClientConfig> {
 
 pub(super) fn roots(root_pem: &str) -> Result<Arc<RootCertStore>, IdentityError> {
     let mut roots = RootCertStore::empty();
-    for root in super::authority::certificates(root_pem)? {
+    for root in super::certificate::certificates(root_pem)? {
         roots.add(root).map_err(|error| IdentityError::Authority(error.to_string()))?;
     }
     Ok(Arc::new(roots))
@@ -322,7 +322,7 @@ pub(super) fn verify_at(
 /// that the key belongs to the certificate.)
 fn check_signatures(chain: &[CertificateDer<'_>], roots_pem: &str) -> Result<(), IdentityError> {
     use x509_parser::prelude::{FromDer, X509Certificate};
-    let roots = super::authority::certificates(roots_pem)?;
+    let roots = super::certificate::certificates(roots_pem)?;
     let parse = |der| match X509Certificate::from_der(der) {
         Ok((_, certificate)) => Ok(certificate),
         Err(error) => Err(IdentityError::Authority(error.to_string())),

@@ -11,7 +11,7 @@ use swarm_domain::text::advice::CommandHost::AnyManager;
 use swarm_domain::{Cluster, Node, NodeId};
 use swarm_env::crypto;
 
-use super::authority;
+use super::certificate;
 
 const PREFIX: &str = "SWMTKN-1-";
 /// Length of the root certificate's digest in a join token, in base-36 characters: 36^50 > 2^256.
@@ -147,7 +147,7 @@ pub fn check_digest(token: &JoinTokenParts, root_pem: &str) -> Result<(), TokenE
 }
 
 fn digest_of(root_pem: &str) -> Result<[u8; 32], TokenError> {
-    authority::trust_digest(root_pem).map_err(|error| TokenError::Authority(error.to_string()))
+    certificate::trust_digest(root_pem).map_err(|error| TokenError::Authority(error.to_string()))
 }
 
 fn secret(cluster: &Cluster, role: Role) -> [u8; 16] {

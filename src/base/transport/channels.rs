@@ -1,6 +1,8 @@
 //! The pool of gRPC channels to managers: one per address and traffic class, connected on first use, reconnected when
 //! broken, and replaced when the node's identity has changed.
 
+pub(crate) mod dial;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
@@ -17,7 +19,7 @@ use swarm_wire::node::certificate_authority_client::CertificateAuthorityClient;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
-use super::dial::{Dialer, connect};
+use self::dial::{Dialer, connect};
 use super::{LinkError, root_cause};
 
 /// The kind of traffic on a connection to a manager. Urgent calls do not share a connection with large transfers.

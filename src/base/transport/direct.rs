@@ -29,7 +29,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::dial::connect_tcp;
+use super::channels::dial::connect_tcp;
 use super::{DEFAULT_PORT, MAX_GRPC_MESSAGE_BYTES, TUNNEL_QUEUE_CAPACITY, Tunnel};
 
 /// The timeout of the TCP connect, and of the TLS handshake, for a direct tunnel between two nodes. It is short, because

@@ -28,7 +28,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::DEFAULT_PORT;
-use super::dial::connect;
+use super::channels::dial::connect;
 
 /// The timeout for fetching the root certificate.
 const ROOT_FETCH_TIMEOUT: Duration = Duration::from_secs(3);

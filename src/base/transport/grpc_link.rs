@@ -14,8 +14,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
+use super::channels::dial::QUEUED_HANDSHAKE_TIMEOUT;
 use super::channels::{ConnectionState, ManagerChannelPool, TrafficClass};
-use super::dial::QUEUED_HANDSHAKE_TIMEOUT;
 use super::{
     AgentSessionStreams, DirectTunnelConnector, LinkError, MAX_GRPC_MESSAGE_BYTES, ManagerLink,
     TUNNEL_QUEUE_CAPACITY, Tunnel, TunnelFrames,

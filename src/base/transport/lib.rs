@@ -10,7 +10,6 @@ mod acme;
 mod authorization;
 mod blob_frames;
 mod channels;
-mod dial;
 mod direct;
 mod echo;
 mod enroll;

@@ -10,7 +10,7 @@ use swarm_wire::node::IssueRequest;
 use swarm_wire::node::certificate_authority_client::CertificateAuthorityClient;
 use tonic::Code;
 
-use super::dial::connect;
+use super::channels::dial::connect;
 use super::enroll::single_use_channel;
 use super::{CertificateRenewalError, LinkError};
 

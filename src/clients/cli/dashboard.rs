@@ -16,8 +16,8 @@ use hyper_util::rt::TokioIo;
 use swarm_api_types::status::StatusResponse;
 use tokio::net::TcpListener;
 
-use crate::command_context::{CommandContext, StdoutKind};
-use crate::os;
+use crate::command_context::CommandContext;
+use crate::os::{self, StdoutKind};
 use proxy::DashboardProxy;
 use publish::DashboardRouteCommand;
 use session::DashboardSession;

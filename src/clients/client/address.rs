@@ -1,11 +1,15 @@
 //! The address of the daemon: a local Unix socket, an `ssh://` URL as in Docker's clients, or a TLS endpoint.
 
+pub mod ssh_endpoint;
+pub mod ssh_options;
+pub mod tls;
+
 use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use super::connection::ssh_endpoint::SshEndpoint;
-use super::connection::tls::{ManagerAddress, TlsEndpoint};
+use self::ssh_endpoint::SshEndpoint;
+use self::tls::{ManagerAddress, TlsEndpoint};
 use super::docker_config::{DockerConfig, TCP_SCHEME};
 use swarm_domain::text::shell;
 

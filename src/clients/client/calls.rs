@@ -10,7 +10,7 @@ pub(super) mod stacks;
 use std::path::Path;
 
 use super::address::Address;
-use super::connection::tls::TlsEndpoint;
+use super::address::tls::TlsEndpoint;
 use super::context::{ContextStore, DaemonSelection};
 use super::docker_config::DockerConfig;
 use super::{Client, Error};

@@ -2,9 +2,6 @@
 //! are reused, because each costs a handshake.
 
 pub mod forward;
-pub mod ssh_endpoint;
-pub mod ssh_options;
-pub mod tls;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,9 +25,9 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _,
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Semaphore, oneshot};
 
-use self::ssh_endpoint::{LoginBannerFilter, SshEndpoint};
-use self::tls::TlsEndpoint;
-use super::address::{Address, SshTarget};
+use super::address::ssh_endpoint::{LoginBannerFilter, SshEndpoint};
+use super::address::tls::TlsEndpoint;
+use super::address::{Address, SshTarget, ssh_options};
 use super::os;
 
 /// The maximum number of concurrent SSH logins. `sshd` rejects more than ten.

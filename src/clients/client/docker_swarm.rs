@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::grpc::GrpcConnection;
 use crate::address::Address;
-use crate::connection::tls;
+use crate::address::tls;
 use crate::{ApiPath, Client, REQUEST_TIMEOUT, os};
 
 /// The name in the certificates of all managers of Docker Swarm.

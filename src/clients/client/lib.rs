@@ -44,9 +44,9 @@ use serde::de::DeserializeOwned;
 use swarm_api_types::errors::{ErrorCode, ErrorResponse};
 
 use address::Address;
+use address::tls::TlsEndpoint;
 use api_path::ApiPath;
 use caller_role::CallerRole;
-use connection::tls::TlsEndpoint;
 use connection::{ConnectError, ConnectionPool, HttpConnection};
 
 pub use calls::events::ClusterEvent;

@@ -13,6 +13,7 @@ use clap::Args;
 use swarm_client::Client;
 use swarm_client::observer::{ByteProgress, ClientWithOutputObserver, Observer};
 
+use super::os::StdoutKind;
 use crate::advice::{self, MessageReader};
 use crate::os::{self, MonotonicInstant};
 use crate::transfer_progress::TransferProgressDisplay;
@@ -73,15 +74,6 @@ impl Observer for OutputStreams {
         let text = self.transfer.take().map(|(_, display)| display.finish());
         text.map_or(Ok(()), |text| self.error_bytes(text.as_bytes()))
     }
-}
-
-/// The kind of standard output, which decides whether printed lines may be overwritten.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StdoutKind {
-    /// A terminal with this number of columns.
-    Terminal(usize),
-    /// A file or pipe, to which lines are only appended.
-    Plain,
 }
 
 /// Standard output and standard error.

@@ -8,6 +8,7 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
+use std::fmt::Debug;
 use std::io::{self, Write as _};
 use std::process::Stdio;
 
@@ -150,4 +151,13 @@ pub fn replace_private(path: &std::path::Path, content: &[u8]) -> io::Result<()>
     let temporary = path.with_added_extension(std::process::id().to_string());
     write_private(&temporary, content)?;
     std::fs::rename(&temporary, path).inspect_err(|_| drop(std::fs::remove_file(&temporary)))
+}
+
+/// The kind of standard output, which decides whether printed lines may be overwritten.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StdoutKind {
+    /// A terminal with this number of columns.
+    Terminal(usize),
+    /// A file or pipe, to which lines are only appended.
+    Plain,
 }

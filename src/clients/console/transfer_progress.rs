@@ -9,7 +9,7 @@ use std::time::Duration;
 use swarm_client::observer::ByteProgress;
 use swarm_values::units::{ellipsis, human_size};
 
-use crate::command_context::StdoutKind;
+use crate::os::StdoutKind;
 
 /// The period over which the rate of a transfer is averaged.
 const RATE_WINDOW: Duration = Duration::from_secs(5);

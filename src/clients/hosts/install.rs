@@ -2,8 +2,8 @@
 
 use anyhow::{Context as _, bail};
 use futures::{StreamExt as _, stream};
+use swarm_client::address::ssh_options;
 use swarm_client::combine_failures;
-use swarm_client::connection::ssh_options;
 use swarm_console::command_context::OutputStreams;
 
 use super::advertise::{self, AddressRequest, AdvertisedAddress, ManagerRoute};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use swarm_client::Client;
+use swarm_client::address::ssh_endpoint::{SshEndpoint, SshInvocation};
+use swarm_client::address::ssh_options::connection_options;
 use swarm_client::address::{Address, SshTarget};
-use swarm_client::connection::ssh_endpoint::{SshEndpoint, SshInvocation};
-use swarm_client::connection::ssh_options::connection_options;
 use swarm_console::os;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Join};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use futures::{StreamExt as _, stream};
 use swarm_client::Client;
 use swarm_client::address::SshTarget;
-use swarm_client::connection::ssh_options::{self, SshConfig};
+use swarm_client::address::ssh_options::{self, SshConfig};
 use swarm_client::reply::SwarmInfo;
 use swarm_console::command_context::OutputStreams;
 use swarm_console::os;

@@ -68,7 +68,7 @@ impl RunningStack {
             objects.use_first_version_names(&mut spec);
             services[key] = service::write(key, &spec, &mut objects);
             let more = json!({"depends_on": needed, extensions::DEPENDS_ON: conditions, extensions::AUTOSCALE: autoscale.as_ref().map(service::autoscale)});
-            spec_patch::merge(&mut services[key], &service::without_defaults(more));
+            spec_patch::merge(&mut services[key], &objects::without_defaults(more));
             wanted.insert(key, spec);
         }
         let mut file = objects.into_sections();

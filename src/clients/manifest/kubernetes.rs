@@ -8,11 +8,9 @@ mod claim;
 mod container;
 mod disruption;
 mod env;
-mod external_endpoints;
 mod hook;
 mod indexed_job;
 mod istio;
-mod kustomize;
 mod lifecycle;
 mod load;
 mod object;
@@ -44,7 +42,7 @@ mod workload;
 
 use std::collections::BTreeMap;
 
-pub use kustomize::FILE_NAMES as KUSTOMIZATIONS;
+pub use load::kustomize::FILE_NAMES as KUSTOMIZATIONS;
 pub(super) use load::{InputFile, are_manifests, load};
 use serde_json::json;
 

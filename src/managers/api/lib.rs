@@ -43,7 +43,7 @@ pub use node_control::{
     NodeControlError, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
 };
 pub use swarm_app::access::audit::NodeSocketClient;
-pub use swarm_app::networks::attachments::NetworkChange;
+pub use swarm_app::node_control::NetworkChange;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

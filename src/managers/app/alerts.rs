@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use swarm_domain::Cluster;
-use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::cluster::alert::Alert;
 use swarm_domain::cluster::notification::{AlertChannel, AlertPayload};
 use swarm_health::notifications::test_notification;
 use swarm_state::{Change, Object, Precondition};
 
+use super::cluster::check_changed_alerts;
 use super::{
     App, ChangeOrigin, Error, RequestStateSnapshot, cluster, lookup, retry_write_conflicts,
     services,
@@ -61,19 +61,10 @@ async fn edit(app: &App, by: &ChangeOrigin, edit: AlertsEdit<'_>) -> Result<(), 
         edit(&read, spec.alerts.get_or_insert_default())?;
         spec.restore_alert_addresses(&stored.spec);
         // The update would word these errors as Docker's RPC errors.
-        check_changed(&spec, &stored.spec)?;
+        check_changed_alerts(&spec, &stored.spec)?;
         cluster::update(app, by, spec, stored.meta.spec_revision, &[]).await
     })
     .await
-}
-
-/// Checks the alerts of `spec` that differ from the stored ones.
-pub(super) fn check_changed(spec: &ClusterSpec, stored: &ClusterSpec) -> Result<(), Error> {
-    for alert in spec.alerts.iter().flatten().filter(|it| stored.alert_named(&it.name) != Some(it))
-    {
-        alert.check_new().map_err(Error::invalid)?;
-    }
-    Ok(())
 }
 
 /// Sends a test message and a heartbeat to the addresses that an alert has. Records and returns the outcomes.

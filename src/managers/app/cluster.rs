@@ -196,7 +196,7 @@ pub async fn update(
     let (period, nodes) = (spec.dispatcher.heartbeat_period, read.view.nodes.len());
     spec.dispatcher = cluster.spec.dispatcher.updated(period, nodes).map_err(invalid_argument)?;
     spec.validate().map_err(invalid_argument)?;
-    super::alerts::check_changed(&spec, &cluster.spec)?;
+    self::check_changed_alerts(&spec, &cluster.spec)?;
     super::cluster_volumes::check_fencing_plugins(&read.view, &spec, &cluster.spec)?;
     if spec.ingress_nodes() != cluster.spec.ingress_nodes() {
         check_ingress_nodes(&read.view, &spec)?;
@@ -270,4 +270,13 @@ pub(super) fn invalid_argument(text: impl std::fmt::Display) -> Error {
 fn start_root_rotation(app: &App, cluster: &Cluster) -> Result<TrustBundle, Error> {
     let rotation = Some(app.control.next_root(cluster)?);
     Ok(TrustBundle { generation: cluster.trust.generation + 1, rotation })
+}
+
+/// Checks the alerts of `spec` that differ from the stored ones.
+pub(super) fn check_changed_alerts(spec: &ClusterSpec, stored: &ClusterSpec) -> Result<(), Error> {
+    for alert in spec.alerts.iter().flatten().filter(|it| stored.alert_named(&it.name) != Some(it))
+    {
+        alert.check_new().map_err(Error::invalid)?;
+    }
+    Ok(())
 }

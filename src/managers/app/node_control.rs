@@ -442,7 +442,7 @@ pub trait NodeControl: Send + Sync + Debug {
     fn set_name_server<'a>(
         &'a self,
         _container: &'a str,
-        _change: crate::networks::attachments::NetworkChange,
+        _change: self::NetworkChange,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async {})
     }
@@ -483,4 +483,11 @@ pub trait NodeControl: Send + Sync + Debug {
 
     /// Returns the token with which a host joins as an imported node.
     fn node_join_token(&self, cluster: &Cluster, node: &Node) -> Result<String, NodeControlError>;
+}
+
+/// A change of a standalone container's cluster networks, with its address and gateway in that network.
+#[derive(Clone, Copy, Debug)]
+pub enum NetworkChange {
+    Joined { addr: Ipv4Addr, gateway: Ipv4Addr },
+    Left { addr: Ipv4Addr, gateway: Ipv4Addr },
 }

@@ -345,7 +345,7 @@ async fn certificates_issued_during_rotation_come_with_both_roots() {
     })
     .await;
     let cluster = manager.store.view().cluster.clone().unwrap();
-    let wanted = authority::trust_digest(&cluster.roots_pem());
+    let wanted = swarm_identity::trust_digest(&cluster.roots_pem());
     assert_eq!(manager.node(id).trust, 0);
     let renewed = soon(renew_once(&before, &channels, manager.addr, &manager.env)).await.unwrap().1;
     assert_eq!(renewed.trust_digest(), wanted);
@@ -372,7 +372,7 @@ async fn certificates_issued_during_rotation_come_with_both_roots() {
         ManagerChannelPool::new(both.clone(), manager.env.clone(), manager.scope.clone());
     let after = soon(renew_once(&both, &channels, manager.addr, &manager.env)).await.unwrap().1;
     let cluster = manager.store.view().cluster.clone().unwrap();
-    assert_eq!(after.trust_digest(), authority::trust_digest(&cluster.authority.root_pem));
+    assert_eq!(after.trust_digest(), swarm_identity::trust_digest(&cluster.authority.root_pem));
 }
 
 #[tokio::test]

@@ -12,7 +12,6 @@
 
 mod attachments;
 mod audit;
-mod backups;
 mod blobs;
 mod confirmations;
 mod csi;
@@ -37,14 +36,14 @@ mod volumes;
 
 pub use attachments::{AttachError, NetworkAttachments};
 pub use audit::{AuditLog, AuditStorage, AuditVerification};
-pub use backups::{
-    BackupLocationListing, DatabaseRestoreCommand, DumpOutputChunk, ListedBackupFile,
-    RestoreTestStream,
-};
 pub use logs::{AgentLogStreamItem, LogBroker, TaskLogSelection};
 pub use tunnels::{ForwardedApiClient, NodeTunnels, PortForwardAddressScope};
 pub use usage::ClusterUsageCollector;
 pub use volume_operations::VolumeOperationRegistry;
+pub use volumes::backups::{
+    BackupLocationListing, DatabaseRestoreCommand, DumpOutputChunk, ListedBackupFile,
+    RestoreTestStream,
+};
 pub use volumes::staged::{ContainerResumption, StandbyVersion};
 pub use volumes::{
     BackupOptions, RestoreOptions, StagedRestore, TransferProgress, TransferRequest, TransferStart,

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use swarm_domain::NodeId;
-use swarm_identity::{IdentityError, authority};
+use swarm_identity::IdentityError;
 use swarm_state::State;
 use swarm_wire::node::Trust;
 
@@ -55,7 +55,7 @@ impl TrustBundleSync {
         let wanted = match &self.wanted {
             Some((known, digest)) if *known == generation => digest.clone(),
             _ => {
-                let digest = authority::trust_digest(&cluster.roots_pem())?;
+                let digest = swarm_identity::trust_digest(&cluster.roots_pem())?;
                 let digest = Bytes::copy_from_slice(&digest);
                 self.wanted = Some((generation, digest.clone()));
                 digest
@@ -97,7 +97,7 @@ mod tests {
 
     fn digest(state: &State) -> Bytes {
         let roots = state.cluster.as_ref().unwrap().roots_pem();
-        Bytes::copy_from_slice(&authority::trust_digest(&roots).unwrap())
+        Bytes::copy_from_slice(&swarm_identity::trust_digest(&roots).unwrap())
     }
 
     fn begin() -> State {

@@ -3,6 +3,7 @@
 //! In a transfer, the two agents communicate directly if they can connect; otherwise this manager relays their frames.
 //! The volume is copied in incremental passes; the manager starts each pass and receives its progress.
 
+pub(crate) mod backups;
 mod relay;
 pub(super) mod staged;
 mod transfer;
@@ -26,8 +27,8 @@ use swarm_wire::node::{
 };
 use tokio::sync::mpsc;
 
+use self::backups::RestoreTestStream;
 use self::relay::relay_frames;
-use super::backups::RestoreTestStream;
 use super::tunnels::NodeTunnels;
 
 /// Capacity of the queue of reports from the source and target nodes of a volume transfer.

@@ -275,16 +275,8 @@ impl AgentHandle {
         work.spawn("unpause", unpause);
         work.spawn("volume-backups", self.volume_manager().run_scheduled_backups());
         let nat_addr = settings.is_behind_nat.then_some(settings.addr);
-        work.spawn(
-            "describe",
-            describe::run(
-                env,
-                DescriptionInputs::of(channels),
-                runtime,
-                settings.data_path,
-                nat_addr,
-            ),
-        );
+        let inputs = DescriptionInputs::of(channels);
+        work.spawn("describe", describe::run(env, inputs, runtime, settings.data_path, nat_addr));
         work.spawn("network", reconciler.run());
         work.spawn("volumes", self.volume_monitor().run());
         work.spawn("usage", meter.run(queries, work.clone()));

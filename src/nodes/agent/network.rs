@@ -111,12 +111,10 @@ impl NetworkReconciler {
     /// Reconciles the network with the assignments and the health of this node's tasks, for as long as the agent runs.
     pub(super) async fn run(self) {
         let mut sets = self.channels.assignments.routes.subscribe();
-        let (mut engine, mut lost) = (
-            self.channels.tasks.engine.subscribe(),
-            self.channels.network.lost_networks.subscribe(),
-        );
-        let (mut local, mut started) =
-            (self.channels.tasks.local.subscribe(), self.channels.tasks.started.subscribe());
+        let mut engine = self.channels.tasks.engine.subscribe();
+        let mut lost = self.channels.network.lost_networks.subscribe();
+        let mut local = self.channels.tasks.local.subscribe();
+        let mut started = self.channels.tasks.started.subscribe();
         let clock = &self.env.clock;
         let (mut back_off, mut view) = (BACK_OFF, NetworkReconcileScope::Kernel);
         let (mut resynced, mut due) = (clock.instant(), clock.instant());

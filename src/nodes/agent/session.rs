@@ -7,7 +7,6 @@ mod assignments;
 pub(crate) mod connector;
 mod journal_writes;
 pub(crate) mod logs;
-mod session_migration;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -28,8 +27,8 @@ use swarm_wire::node::manager_message::Kind as FromManager;
 use swarm_wire::node::{AgentMessage, Heartbeat, Hello, Leaving, ManagerMessage, Report, Welcome};
 
 use self::connector::ManagerConnector;
+use self::connector::migration::SessionMigrationBackoff;
 use self::logs::LogSubscriptions;
-use self::session_migration::SessionMigrationBackoff;
 use super::channels::{ClusterLeaveProgress, SessionInputs, publish_if_changed};
 use super::codec;
 use super::fencing;

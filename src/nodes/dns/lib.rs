@@ -18,7 +18,6 @@ mod fallback;
 pub mod fuzz;
 mod limits;
 mod server;
-mod update;
 mod upstream;
 mod zone;
 mod zone_client;

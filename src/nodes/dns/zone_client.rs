@@ -2,6 +2,8 @@
 //!
 //! A zone's authoritative servers are queried directly, because a resolver may cache a negative answer for hours.
 
+mod update;
+
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -11,7 +13,6 @@ use swarm_domain::certificate::TsigKey;
 use swarm_env::Env;
 
 use super::answer::Transport;
-use super::update;
 use super::upstream::{UpstreamForwarder, exchange_tcp, exchange_udp};
 
 /// The port of name servers.

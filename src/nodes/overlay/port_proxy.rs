@@ -8,9 +8,7 @@
 //! The process listens on ephemeral ports, so that it cannot conflict with other programs. It has no task list and no
 //! privileges, keeps running while the daemon is down, and exits when no port is published and no client is left.
 
-mod datagrams;
 mod process;
-mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};

@@ -1,5 +1,7 @@
 //! Derives the reverse proxy's configuration from a node's assignments. This module does no I/O.
 
+mod service_ports;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -11,8 +13,8 @@ use swarm_domain::route::{ProxySpec, RouteTable, candidate_names};
 use swarm_domain::service::Protocol;
 use swarm_domain::{AssignmentSet, Config, NetworkId, NodeId, TaskId};
 
+use self::service_ports::ServicePorts;
 use super::protocol::{CertificatePem, ProxyCommand, ProxySettings, TaskEndpoint};
-use super::service_ports::{self, ServicePorts};
 
 /// The complete configuration of the proxy process, derived from a node's assignments.
 #[derive(Clone, Debug, Default, PartialEq)]

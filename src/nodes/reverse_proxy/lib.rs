@@ -21,7 +21,6 @@ mod pid_files;
 mod process;
 mod protocol;
 pub mod server;
-mod service_ports;
 mod traffic;
 
 pub use dashboard_socket::DashboardConnection;

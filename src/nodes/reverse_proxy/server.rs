@@ -33,7 +33,6 @@ pub(super) mod proxy_protocol;
 mod raw_path;
 mod reachability;
 mod serve;
-mod service_calls;
 mod service_index;
 mod shutdown;
 mod socket;

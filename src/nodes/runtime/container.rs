@@ -29,7 +29,7 @@ pub struct Container {
 pub struct AuxiliaryContainer {
     /// The engine's id of the container.
     pub id: String,
-    /// The name of the sidecar or init container, or [`super::group::PAUSE_CONTAINER`].
+    /// The name of the sidecar or init container, or [`super::spec::group::PAUSE_CONTAINER`].
     pub name: String,
     /// The container's lifecycle phase.
     pub phase: ContainerPhase,

@@ -22,7 +22,7 @@ pub struct ContainerCreationInput {
     /// The task's directory on tmpfs (`resolv.conf`, `secrets/<id>`, `configs/<id>`).
     pub files_dir: std::path::PathBuf,
     /// Which of the task's containers is to be created: the name of a sidecar or init container,
-    /// [`crate::group::PAUSE_CONTAINER`], or empty for the main container.
+    /// [`crate::spec::group::PAUSE_CONTAINER`], or empty for the main container.
     pub part: String,
     /// The task's secrets, for environment variables.
     pub secrets: Vec<Arc<Secret>>,

@@ -56,6 +56,7 @@ use swarm_domain::{NodeId, TaskId};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::mpsc;
 
+pub use self::cgroups::is_container_id;
 use self::rate_limit::RegistryRateLimits;
 use super::{Container, ContainerChangeHint, Error, RootUserMapping, credentials, spec};
 
@@ -259,7 +260,7 @@ impl DockerRuntime {
         self.forget(task);
         for container in found {
             let Some(id) = container.id else { continue };
-            let part = container.labels.unwrap_or_default().remove(super::group::LABEL);
+            let part = container.labels.unwrap_or_default().remove(super::spec::group::LABEL);
             self.remember(task, &part.unwrap_or_default(), &id);
         }
         self.known(task).main.ok_or(Error::Missing)

@@ -14,7 +14,6 @@ mod error;
 mod fence;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
-pub mod group;
 mod image;
 mod loopback_registry;
 #[cfg(any(test, feature = "test-util"))]

@@ -5,6 +5,7 @@
 
 mod cluster_volumes;
 mod devices;
+pub mod group;
 pub(super) mod hosts_file;
 mod image_mounts;
 mod sources;
@@ -33,7 +34,7 @@ use swarm_domain::task::attachment;
 use swarm_domain::{Extra, Nanos, Task, TaskId};
 
 use super::template::{expand, expand_confidential};
-use super::{ContainerCreationInput, DesiredBridgeNetwork, Error, group};
+use super::{ContainerCreationInput, DesiredBridgeNetwork, Error};
 pub(super) use cluster_volumes::writable_cluster_volumes;
 pub use cluster_volumes::{csi_directory, csi_target_path};
 pub(super) use devices::devices_of_label;
@@ -347,7 +348,7 @@ fn port_bindings(plan: &ContainerCreationInput) -> Option<bollard::models::PortM
 
 /// The host path of the API socket that a task gets in place of the engine's: that of its role, or else of its node.
 pub fn api_socket(plan: &ContainerCreationInput) -> Option<PathBuf> {
-    let of_role = plan.spec.api_role().map(|role| socket(subpaths::run_directory(plan), role));
+    let of_role = plan.spec.api_role().map(|role| socket(run_directory(plan), role));
     of_role.or_else(|| plan.node_socket.clone())
 }
 
@@ -475,5 +476,12 @@ pub(super) fn task_of<'a>(
 
 #[cfg(any(test, feature = "test-util"))]
 pub(super) mod fixtures;
+/// The daemon's run directory.
+pub(crate) fn run_directory(plan: &ContainerCreationInput) -> &Path {
+    // The files of the main container are in `RUN/tasks/TASK`, and those of other containers one level below.
+    let depth = if plan.part.is_empty() { 2 } else { 3 };
+    plan.files_dir.ancestors().nth(depth).unwrap_or(&plan.files_dir)
+}
+
 #[cfg(test)]
 mod tests;

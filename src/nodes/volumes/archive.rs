@@ -13,8 +13,8 @@ use tar::{Builder, EntryType, Header};
 
 use self::pax::{attribute_key, encode_record};
 use self::tar_reader::{DISK_USAGE_PREFIX, TarEntry, TarReader};
-use super::blocks::BLOCK_SIZE;
 use super::error::VolumeError;
+use super::tree::BLOCK_SIZE;
 use super::tree::{OverwrittenPathKind, VolumeTree};
 
 /// Estimated disk space of one directory entry, without the file's content.

@@ -7,14 +7,12 @@
 //!
 //! For a dump, the output of a command in the service's container is stored instead of the files.
 
-mod bucket;
 mod content;
 pub(crate) mod lookup;
 pub(crate) mod pack;
 pub(crate) mod presets;
 mod schedule;
 pub(crate) mod shell;
-mod side_files;
 mod stderr;
 pub(crate) mod storage;
 
@@ -38,7 +36,7 @@ use swarm_wire::node::{VolumeArchive, VolumeBackup};
 use self::content::{BackupContent, VolumeDirectoryIdentity, verify};
 use self::pack::BackupDigestAndSize;
 use self::shell::{BackupCommand, ContainerForBackupCommand, shell_arguments, timeout_or};
-use self::side_files::BY_DEPLOYER;
+use self::storage::side_files::BY_DEPLOYER;
 use self::storage::{BackupStorage, blocking, failed_at};
 use super::error::VolumeError;
 use super::inventory::disk_usage;

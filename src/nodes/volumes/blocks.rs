@@ -13,10 +13,8 @@ use swarm_env::{BufferPool, PooledBuffer};
 use swarm_wire::node::VolumeFile;
 
 use super::error::VolumeError;
-use super::tree::VolumeTree;
+use super::tree::{BLOCK_SIZE, VolumeTree};
 
-/// Size in bytes of a block, the unit in which the files of a volume are compared and sent to another node.
-pub(super) const BLOCK_SIZE: usize = 1 << 20;
 /// Maximum number of threads that read a volume's file blocks, and the number of blocks that each thread may read ahead.
 const MAX_READER_THREADS: usize = 8;
 const READ_AHEAD_BLOCKS: usize = 4;

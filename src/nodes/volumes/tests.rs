@@ -15,11 +15,12 @@ use swarm_wire::node::volume_frame::Kind as Frame;
 use swarm_wire::node::{VolumeEnd, VolumeFile, VolumeFileKind, VolumePass, VolumeProgress};
 use tokio::sync::mpsc;
 
-use super::blocks::{BLOCK_SIZE, BlockHasher};
+use super::blocks::BlockHasher;
 use super::marker;
 use super::transfer::digest_cache::{CachedFileDigests, DigestCaches, VolumeDigestCache};
 use super::transfer::source::VolumeCopySource;
 use super::transfer::target::VolumeCopyTarget;
+use super::tree::BLOCK_SIZE;
 use super::tree::{MARKER_FILE, OverwrittenPathKind, VolumeTree};
 
 fn tree(root: &Path) -> VolumeTree {

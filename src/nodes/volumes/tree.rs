@@ -21,8 +21,10 @@ use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_runtime::RootUserMapping;
 use swarm_wire::node::{VolumeAttribute, VolumeFile, VolumeFileKind as Kind};
 
-use super::blocks::BLOCK_SIZE;
 use super::error::VolumeError;
+
+/// Size in bytes of a block, the unit in which the files of a volume are compared and sent to another node.
+pub(super) const BLOCK_SIZE: usize = 1 << 20;
 
 /// Name of the marker file in a volume's root directory. The file marks the volume as a standby, incomplete or outdated
 /// copy, which no container may use.

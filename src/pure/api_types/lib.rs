@@ -12,7 +12,6 @@ pub mod cluster_images;
 pub mod cluster_volumes;
 pub mod errors;
 pub mod events;
-pub mod health;
 pub mod images;
 pub mod logs;
 pub mod map;

@@ -1,11 +1,13 @@
 //! The messages of the stream `GET /x/v1/map`, and the response of `GET /api/services/map`.
 
+pub mod health;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use swarm_domain::Labels;
 
-use super::health::HealthUpdate;
+use self::health::HealthUpdate;
 
 /// The nodes, services or tasks in an update of the live cluster overview, by ID. A removed object is `None`.
 pub type ClusterOverviewRows<T> = BTreeMap<String, Option<T>>;

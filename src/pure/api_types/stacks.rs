@@ -1,7 +1,6 @@
 //! The request and response of `POST /x/v1/stacks/check`.
 
 pub mod git_sources;
-pub mod stack_forms;
 pub mod stack_history;
 pub mod stack_jobs;
 pub mod stack_limits;

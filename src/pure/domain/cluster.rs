@@ -12,7 +12,6 @@ pub mod timing;
 pub mod unlock;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 

@@ -283,10 +283,8 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     match local.phase {
         NodeLifecyclePhase::Broken => alarm(AlarmName::NodeBroken, local.error.clone()),
         NodeLifecyclePhase::Locked => {
-            alarm(
-                AlarmName::ManagerLocked,
-                format!("run `swarm unlock` {ThisNode} with the unlock key"),
-            );
+            let text = format!("run `swarm unlock` {ThisNode} with the unlock key");
+            alarm(AlarmName::ManagerLocked, text);
         }
         NodeLifecyclePhase::Outside
         | NodeLifecyclePhase::Starting

@@ -1,7 +1,6 @@
 //! The steps that give a service the tasks that its mode calls for.
 
 pub(crate) mod attachment;
-mod cron;
 pub(crate) mod global;
 pub(crate) mod instances;
 pub(crate) mod job;

@@ -8,15 +8,14 @@
 
 mod index;
 mod shared;
-mod shared_items;
 mod volume_leases;
 
 use std::sync::Arc;
 
 pub use self::index::AssignmentIndex;
 use self::index::Generation;
+pub use self::shared::shared_items::SharedItems;
 pub use self::shared::{NetworkWideAssignments, SectionDiffCache};
-pub use self::shared_items::SharedItems;
 use swarm_domain::backup::labels::with_backup_labels_of;
 use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::node::assignment::{

@@ -4,8 +4,10 @@ use std::cell::Cell;
 
 use serde_json::Value;
 
-use super::functions::MAX_COLUMNS;
 use super::{TemplateError, fail};
+
+/// The maximum padding that a function adds: wider than any line, but too small to exhaust memory by mistake.
+pub(super) const MAX_COLUMNS: usize = 1_000;
 
 /// The cost of any step, in bytes.
 const STEP_COST: usize = 32;

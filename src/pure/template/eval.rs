@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 use serde_json::Value;
 
 use super::budget::{RenderBudget, call_cost, size_of_value};
-use super::functions::{capital, pad, printf, slice};
+use super::functions::{capital, pad, print, printf, slice};
 use super::{
     Template, TemplateError, TemplateErrorKind, TemplateNode, TemplateOperand, TemplatePipeline,
 };
@@ -277,26 +277,6 @@ fn is_truthy(value: &Value) -> bool {
         Value::String(text) => !text.is_empty(),
         Value::Array(items) => !items.is_empty(),
         Value::Object(members) => !members.is_empty(),
-    }
-}
-
-/// Formats a value as Go's `%v` does.
-pub(super) fn print(value: &Value) -> String {
-    match value {
-        Value::Null => "<nil>".to_owned(),
-        Value::String(text) => text.clone(),
-        Value::Bool(_) | Value::Number(_) => value.to_string(),
-        Value::Array(items) => {
-            format!("[{}]", items.iter().map(print).collect::<Vec<_>>().join(" "))
-        }
-        Value::Object(members) => {
-            let members: Vec<String> = members
-                .iter()
-                .filter(|(key, _)| !key.starts_with('$'))
-                .map(|(key, value)| format!("{key}:{}", print(value)))
-                .collect();
-            format!("map[{}]", members.join(" "))
-        }
     }
 }
 

@@ -3,11 +3,8 @@
 
 use serde_json::Value;
 
-use super::eval::print;
+use super::budget::MAX_COLUMNS;
 use super::{TemplateError, fail};
-
-/// The maximum padding that a function adds: wider than any line, but too small to exhaust memory by mistake.
-pub(super) const MAX_COLUMNS: usize = 1_000;
 
 /// Formats arguments with the verbs `s`, `v`, `d`, `t` and `q`, each with width and precision.
 pub(super) fn printf(format: &str, arguments: &[Value]) -> Result<String, TemplateError> {
@@ -139,6 +136,26 @@ pub fn capital(word: &str) -> String {
 
 fn size(value: &Value) -> Option<usize> {
     value.as_u64().and_then(|size| usize::try_from(size).ok())
+}
+
+/// Formats a value as Go's `%v` does.
+pub(super) fn print(value: &Value) -> String {
+    match value {
+        Value::Null => "<nil>".to_owned(),
+        Value::String(text) => text.clone(),
+        Value::Bool(_) | Value::Number(_) => value.to_string(),
+        Value::Array(items) => {
+            format!("[{}]", items.iter().map(print).collect::<Vec<_>>().join(" "))
+        }
+        Value::Object(members) => {
+            let members: Vec<String> = members
+                .iter()
+                .filter(|(key, _)| !key.starts_with('$'))
+                .map(|(key, value)| format!("{key}:{}", print(value)))
+                .collect();
+            format!("map[{}]", members.join(" "))
+        }
+    }
 }
 
 #[cfg(test)]

@@ -68,7 +68,7 @@ async fn connections_without_a_certificate_are_few_and_short() {
     let config = unverified(&harness.env.clock).unwrap().client;
     let mut held = Vec::new();
     for _ in 0..5 {
-        let tls = super::super::dial::connect(harness.addr, config.clone(), &harness.env).await;
+        let tls = crate::channels::dial::connect(harness.addr, config.clone(), &harness.env).await;
         held.push(tls.unwrap());
     }
     // Two connections were closed at once for later ones, the rest after their lifetime.

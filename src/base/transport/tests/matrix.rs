@@ -113,7 +113,7 @@ async fn channel(harness: &Harness, caller: Caller) -> tonic::transport::Channel
     super::super::endpoint().connect_with_connector_lazy(tower::service_fn(move |_: http::Uri| {
         let (config, env) = (Arc::clone(&config), env.clone());
         async move {
-            let tls = super::super::dial::connect(addr, config, &env).await?;
+            let tls = crate::channels::dial::connect(addr, config, &env).await?;
             Ok::<_, std::io::Error>(hyper_util::rt::TokioIo::new(tls))
         }
     }))

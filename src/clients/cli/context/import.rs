@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use swarm_client::connection::tls::TlsEndpoint;
+use swarm_client::address::tls::TlsEndpoint;
 use swarm_client::context::{ContextStore, StoredContext};
 
 use super::parse_context_name;

@@ -10,7 +10,8 @@ use swarm_api_types::usage::{
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::service::autoscale::ServiceUsage;
 
-use crate::command_context::{CommandContext, StdoutKind};
+use crate::command_context::CommandContext;
+use crate::os::StdoutKind;
 use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
 use crate::text::report::ReportArgs;
 use crate::text::rows::{OutputRow, TableLayout};

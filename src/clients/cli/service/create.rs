@@ -234,28 +234,5 @@ async fn create(
     client.create_service(spec, auth.as_deref()).await
 }
 
-/// Fails if two secret or config references have the same target.
-pub(super) fn check_unique_targets(
-    requests: &[SecretOrConfigRef],
-    kind: &str,
-) -> anyhow::Result<()> {
-    let mut targets = std::collections::BTreeSet::new();
-    for request in requests {
-        if !targets.insert((&request.file.name, request.env.is_some())) {
-            let source = &request.source;
-            bail!(UsageError(format!("duplicate {kind} target for {source} not allowed")));
-        }
-    }
-    Ok(())
-}
-
-/// Parses an object ID from a response of the daemon.
-pub(super) fn parse_id<T: std::str::FromStr>(text: &str) -> anyhow::Result<T>
-where
-    T::Err: std::error::Error + Send + Sync + 'static,
-{
-    text.parse().context("the daemon's response contains an invalid ID")
-}
-
 #[cfg(test)]
 mod tests;

@@ -19,16 +19,18 @@ use swarm_client::follow::{
     AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceWait, describe_failure,
 };
 use swarm_client::observer::{ByteProgress, Observer};
+use swarm_client::reply::ApiService;
 use swarm_console::transfer_progress::ERASE_LINE;
 use swarm_domain::service::Mode;
+use swarm_domain::service::job::{JobSchedule, LABEL_SCHEDULE};
+use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::service::verdict::{Convergence, Verdict, VerdictCause, VerdictState};
 use swarm_domain::service::versions::is_one_version;
 use swarm_domain::text::duration;
-use swarm_domain::{Nanos, ServiceSpec};
+use swarm_domain::{Nanos, ServiceSpec, Timestamp};
 
-use super::schedule;
-use crate::command_context::{CommandContext, OutputStreams, StdoutKind};
-use crate::os::{self, MonotonicInstant};
+use crate::command_context::{CommandContext, OutputStreams};
+use crate::os::{self, MonotonicInstant, StdoutKind};
 use crate::text::units;
 
 /// The update status message that the daemon reports for a rolling update when it has no further details.
@@ -108,7 +110,7 @@ pub(crate) async fn wait_for_convergence(
             && !matches!(options, AwaitedServiceChange::JobRun { .. })
             && step.service.is_cron_job_without_manual_run()
         {
-            return Ok(ctx.out.note(schedule::describe_next_run(&step.service, os::now()))?);
+            return Ok(ctx.out.note(describe_next_run(&step.service, os::now()))?);
         }
         let verdict = wait.verdict(&step);
         // The last state is drawn even after a failure, so that the user sees the tasks' errors.
@@ -398,6 +400,30 @@ fn normalize_for_dedup(text: &str) -> String {
         word.contains(':') && has_host && word.chars().all(is_part)
     };
     text.split_whitespace().filter(|word| !is_address(word)).collect::<Vec<_>>().join(" ")
+}
+
+/// Describes a job's next run, such as `next run 2026-12-22T01:30:00Z (in 8 hours)`.
+fn describe_next_run(service: &ApiService, now: Timestamp) -> String {
+    match next_run(service, now) {
+        Some(next) if next <= now => format!("next run due since {}", next.brief()),
+        Some(next) => {
+            let remaining = units::human_duration(next.since(now)).to_lowercase();
+            format!("next run {} (in {remaining})", next.brief())
+        }
+        None => no_next_run_reason(service).to_owned(),
+    }
+}
+
+/// Returns the time of a job's next run, or `None` if the job is suspended or has no schedule.
+pub(super) fn next_run(service: &ApiService, now: Timestamp) -> Option<Timestamp> {
+    let reported = service.schedule.as_ref()?.next.as_deref().and_then(units::parse_time);
+    reported
+        .or_else(|| JobSchedule::of(&service.spec).ok()??.next(now, &TimeZoneDatabase::default()))
+}
+
+/// Says why a cron job has no next run.
+pub(super) fn no_next_run_reason(service: &ApiService) -> &'static str {
+    if service.spec.labels.contains_key(LABEL_SCHEDULE) { "suspended" } else { "not scheduled" }
 }
 
 #[cfg(test)]

@@ -1,13 +1,12 @@
 //! Resolves the names of secrets and configs to the IDs that specs refer to.
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use swarm_client::engine_api::secrets_and_configs::SecretOrConfigKind;
 use swarm_client::filters::FilterArgs;
 use swarm_client::{Client, reply};
 use swarm_domain::container::{ConfigReference, SecretReference};
+use swarm_values::UsageError;
 use swarm_values::files::SecretOrConfigRef;
-
-use super::create::{check_unique_targets, parse_id};
 
 /// Resolves the secret names in a service's flags to secret references with IDs.
 pub(super) async fn secrets(
@@ -60,4 +59,27 @@ async fn list_by_name(
     let filters =
         requests.iter().fold(FilterArgs::default(), |all, one| all.with("name", &one.source));
     client.list_payloads(kind, &filters).await
+}
+
+/// Fails if two secret or config references have the same target.
+pub(super) fn check_unique_targets(
+    requests: &[SecretOrConfigRef],
+    kind: &str,
+) -> anyhow::Result<()> {
+    let mut targets = std::collections::BTreeSet::new();
+    for request in requests {
+        if !targets.insert((&request.file.name, request.env.is_some())) {
+            let source = &request.source;
+            bail!(UsageError(format!("duplicate {kind} target for {source} not allowed")));
+        }
+    }
+    Ok(())
+}
+
+/// Parses an object ID from a response of the daemon.
+pub(super) fn parse_id<T: std::str::FromStr>(text: &str) -> anyhow::Result<T>
+where
+    T::Err: std::error::Error + Send + Sync + 'static,
+{
+    text.parse().context("the daemon's response contains an invalid ID")
 }

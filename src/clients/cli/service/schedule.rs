@@ -5,14 +5,13 @@ use clap::Args;
 use swarm_client::reply::{ApiCronJobRun, ApiService};
 use swarm_client::service_actions;
 use swarm_domain::service::job::{
-    JobLabelSetting, JobSchedule, LABEL_DEADLINE, LABEL_OVERLAP, LABEL_SCHEDULE, LABEL_TIMEOUT,
-    LABEL_TIMEZONE, remove_schedule,
+    JobLabelSetting, LABEL_DEADLINE, LABEL_OVERLAP, LABEL_SCHEDULE, LABEL_TIMEOUT, LABEL_TIMEZONE,
+    remove_schedule,
 };
 use swarm_domain::service::mode::Mode;
-use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::{Labels, Timestamp};
 
-use super::follow::{self, SubmitAndWaitFlags};
+use super::follow::{self, SubmitAndWaitFlags, next_run, no_next_run_reason};
 use crate::command_context::CommandContext;
 use crate::os;
 use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
@@ -170,30 +169,6 @@ fn row(run: &ApiCronJobRun, now: Timestamp) -> OutputRow {
         .with("Result", result)
 }
 
-/// Returns the time of a job's next run, or `None` if the job is suspended or has no schedule.
-fn next(service: &ApiService, now: Timestamp) -> Option<Timestamp> {
-    let reported = service.schedule.as_ref()?.next.as_deref().and_then(units::parse_time);
-    reported
-        .or_else(|| JobSchedule::of(&service.spec).ok()??.next(now, &TimeZoneDatabase::default()))
-}
-
-/// Describes a job's next run, such as `next run 2026-12-22T01:30:00Z (in 8 hours)`.
-pub(super) fn describe_next_run(service: &ApiService, now: Timestamp) -> String {
-    match next(service, now) {
-        Some(next) if next <= now => format!("next run due since {}", next.brief()),
-        Some(next) => {
-            let remaining = units::human_duration(next.since(now)).to_lowercase();
-            format!("next run {} (in {remaining})", next.brief())
-        }
-        None => no_next_run_reason(service).to_owned(),
-    }
-}
-
-/// Says why a cron job has no next run.
-fn no_next_run_reason(service: &ApiService) -> &'static str {
-    if service.spec.labels.contains_key(LABEL_SCHEDULE) { "suspended" } else { "not scheduled" }
-}
-
 /// Summarizes a job's last and next run for listings, or returns `None` if it has no schedule.
 pub(super) fn run_summary(service: &ApiService, now: Timestamp) -> Option<String> {
     let last = service.schedule.as_ref()?.runs.last();
@@ -203,7 +178,7 @@ pub(super) fn run_summary(service: &ApiService, now: Timestamp) -> Option<String
         Some((Some(at), "")) => format!("complete {}", units::ago(at, now).to_lowercase()),
         Some((Some(at), _)) => format!("failed {}", units::ago(at, now).to_lowercase()),
     };
-    let next = next(service, now).map_or_else(
+    let next = next_run(service, now).map_or_else(
         || no_next_run_reason(service).to_owned(),
         |next| format!("next in {}", units::human_duration(next.since(now)).to_lowercase()),
     );

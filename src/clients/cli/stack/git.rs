@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use clap::{Args, Subcommand};
 pub(super) use follow::StackFollowArgs;
 
-use swarm_client::connection::tls::DEFAULT_API_PORT;
+use swarm_client::address::tls::DEFAULT_API_PORT;
 use swarm_domain::git_source::GitPauseReason;
 use swarm_domain::network::nat::is_public;
 

@@ -11,8 +11,8 @@ use swarm_domain::Nanos;
 use swarm_values::{UsageError, number};
 
 use super::admin;
-use crate::command_context::{CommandContext, OutputStreams, StdoutKind};
-use crate::os;
+use crate::command_context::{CommandContext, OutputStreams};
+use crate::os::{self, StdoutKind};
 use crate::text::report::ReportArgs;
 use crate::text::units;
 

@@ -8,9 +8,9 @@ use swarm_client::filters::FilterArgs;
 use swarm_domain::text::shell;
 
 use super::transfer::{plan_move, relocate};
-use crate::command_context::{CommandContext, StdoutKind};
+use crate::command_context::CommandContext;
 use crate::node::drain::budget::{DisruptionBudgetWaitDeadline, until_stop_is_allowed};
-use crate::os;
+use crate::os::{self, StdoutKind};
 
 /// Returns the volumes that pin services to a node.
 async fn pinning_volumes(ctx: &CommandContext, node: &str) -> anyhow::Result<Vec<ApiVolume>> {

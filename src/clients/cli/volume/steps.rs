@@ -8,7 +8,8 @@ use swarm_api_types::volumes::{MovePlan, TransferProgress, VolumeProgressEvent};
 use swarm_client::extensions::volumes::VolumeProgressStream;
 use swarm_domain::backup::restore_test::Verification;
 
-use crate::command_context::{CommandContext, StdoutKind};
+use crate::command_context::CommandContext;
+use crate::os::StdoutKind;
 use crate::text::units::{human_duration, human_size};
 
 /// The error for a connection to the daemon that was lost during an operation, or cannot be reestablished yet.

@@ -14,7 +14,7 @@ use swarm_api_types::stacks::git_sources::{
 use swarm_domain::git_source::{GitPauseReason, GitSourceSpec};
 use swarm_manifest::BuildSpec;
 
-use crate::stack::build::BuilderKind;
+use crate::stack::build::cluster_builder::context::BuildContextFiles;
 use crate::{ApiError, ApiPath, Client, parse_error_response};
 
 /// The number of bytes of a build context that are sent at a time.
@@ -174,5 +174,22 @@ impl Client {
     /// Disables the webhook of a stack's git source.
     pub async fn disable_git_webhook(&self, stack: &str) -> anyhow::Result<()> {
         self.delete(&path(stack).join(["webhook-secret"])).await
+    }
+}
+
+/// The builders of an engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BuilderKind {
+    /// The builder that obeys resource limits, and that every stack may use.
+    Classic,
+    /// The builder with a cache and the current Dockerfile syntax, which an admin must allow.
+    BuildKit,
+}
+
+impl BuilderKind {
+    /// Returns the builder that a build needs at least.
+    pub(crate) fn needed_for(spec: &BuildSpec) -> anyhow::Result<Self> {
+        let is_needed = BuildContextFiles::of(spec, Self::BuildKit)?.needs_buildkit();
+        Ok(if is_needed { Self::BuildKit } else { Self::Classic })
     }
 }

@@ -3,7 +3,7 @@
 //! All images are built before any is pushed, and all of this happens before the deployment is planned. A failure therefore
 //! changes nothing that runs.
 
-mod cluster_builder;
+pub(crate) mod cluster_builder;
 mod docker_builder;
 mod output;
 pub mod platforms;
@@ -15,11 +15,12 @@ mod tests;
 use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
 
-pub use self::cluster_builder::{BuilderKind, RemoteImageBuilder};
+pub use self::cluster_builder::RemoteImageBuilder;
 pub use self::docker_builder::DockerBuilder;
 pub use self::output::BuildOutput;
 use self::reuse::BuildKey;
 pub use self::selection::BuildPolicy;
+pub use crate::extensions::git_sources::BuilderKind;
 use swarm_domain::cluster_image::{
     ClusterImageReference, ContentDigest, ImagePlatform, ImageRepository,
 };
@@ -186,7 +187,7 @@ pub(super) async fn keep_images(
     keep_running_images(stack, &containers);
     for container in containers.iter().filter(|it| !it.running_fingerprints.is_empty()) {
         let Some(service) = stack.services.get_mut(&container.service) else { continue };
-        let label = reuse::LABEL_BUILD_FINGERPRINTS.to_owned();
+        let label = selection::LABEL_BUILD_FINGERPRINTS.to_owned();
         service.spec.labels.insert(label, container.running_fingerprints.clone());
     }
     Ok(containers.into_iter().map(|it| it.name).collect())

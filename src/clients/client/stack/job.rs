@@ -6,7 +6,6 @@ mod cautions;
 pub mod checkout;
 mod edited_files;
 mod forms;
-mod variable_edit;
 
 use std::collections::BTreeSet;
 use std::fmt::Arguments;
@@ -29,7 +28,7 @@ use swarm_domain::service::Mode;
 use swarm_domain::service::changes::FieldChange;
 use swarm_domain::stack::StackSnapshot;
 
-use self::variable_edit::{PendingVariables, VariableEditPlanner};
+use self::edited_files::variable_edit::{PendingVariables, VariableEditPlanner};
 use super::checks::MissingExternalObjects;
 use super::deploy::{DeployOptions, PlannedDeploy};
 use super::diff;

@@ -12,9 +12,12 @@ use swarm_domain::stack::labels::LABEL_VERSION_OF;
 use swarm_domain::text::base64;
 
 use super::RunningStack;
-use super::service::without_defaults;
 use crate::NAMESPACE;
 use crate::compose::spec_patch::merge;
+
+/// The keys below which everything is the user's, so that an empty text or mapping has a meaning.
+const VERBATIM_KEYS: [&str; 7] =
+    ["command", "driver_opts", "entrypoint", "environment", "labels", "networks", "options"];
 
 /// The objects that the services of an exported file have used so far.
 pub(super) struct ObjectDeclarations<'a> {
@@ -132,4 +135,21 @@ pub(super) fn own_labels(labels: &Value) -> Value {
     all.filter(|(name, _)| ![NAMESPACE, LABEL_VERSION_OF].contains(&name.as_str()))
         .map(|(name, it)| (name, it.clone()))
         .collect()
+}
+
+/// Removes the members of all mappings that are absent, false or empty.
+pub(super) fn without_defaults(value: Value) -> Value {
+    match value {
+        Value::Array(items) => items.into_iter().map(without_defaults).collect(),
+        Value::Object(members) => {
+            let members = members.into_iter().map(|(name, it)| {
+                let it =
+                    if VERBATIM_KEYS.contains(&name.as_str()) { it } else { without_defaults(it) };
+                (name, it)
+            });
+            let defaults = [Value::Null, json!(false), json!(""), json!([]), json!({})];
+            members.filter(|(_, it)| !defaults.contains(it)).collect()
+        }
+        scalar => scalar,
+    }
 }

@@ -10,30 +10,9 @@ use swarm_domain::service::{EndpointMode, PortConfig, Protocol, PublishMode};
 use swarm_domain::text::units;
 use swarm_domain::{Nanos, ServiceSpec};
 
-use super::objects::{ObjectDeclarations, own_labels};
+use super::objects::{ObjectDeclarations, own_labels, without_defaults};
 use crate::IMAGE;
 use crate::compose::spec_patch::merge;
-
-/// The keys below which everything is the user's, so that an empty text or mapping has a meaning.
-const VERBATIM_KEYS: [&str; 7] =
-    ["command", "driver_opts", "entrypoint", "environment", "labels", "networks", "options"];
-
-/// Removes the members of all mappings that are absent, false or empty.
-pub(super) fn without_defaults(value: Value) -> Value {
-    match value {
-        Value::Array(items) => items.into_iter().map(without_defaults).collect(),
-        Value::Object(members) => {
-            let members = members.into_iter().map(|(name, it)| {
-                let it =
-                    if VERBATIM_KEYS.contains(&name.as_str()) { it } else { without_defaults(it) };
-                (name, it)
-            });
-            let defaults = [Value::Null, json!(false), json!(""), json!([]), json!({})];
-            members.filter(|(_, it)| !defaults.contains(it)).collect()
-        }
-        scalar => scalar,
-    }
-}
 
 /// Returns the definition of a service, and declares the objects that it uses.
 pub(super) fn write(key: &str, spec: &ServiceSpec, objects: &mut ObjectDeclarations<'_>) -> Value {

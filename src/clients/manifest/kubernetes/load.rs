@@ -1,9 +1,10 @@
 //! Reads the documents of manifests.
 
+pub(crate) mod kustomize;
+
 use std::io;
 use std::path::PathBuf;
 
-use super::kustomize;
 use crate::diagnostics::{Diagnostics, SourcePosition};
 use crate::tree::{YamlNode, YamlValue};
 use crate::{ClientEnvironment, decode, yaml};

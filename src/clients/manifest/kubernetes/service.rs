@@ -1,5 +1,7 @@
 //! Converts Kubernetes Services to the DNS aliases and ports of workloads.
 
+mod external_endpoints;
+
 use std::collections::BTreeMap;
 
 use swarm_domain::Labels;
@@ -11,8 +13,8 @@ use swarm_domain::service::{EndpointMode, PortConfig, Protocol, PublishMode};
 
 use super::container::protocol;
 use super::object::{KubeObject, ObjectStore};
+use super::unused_fields;
 use super::workload::Workload;
-use super::{external_endpoints, unused_fields};
 use crate::fields::YamlMappingReader;
 use crate::unconverted::kubernetes as unconverted;
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use swarm_api_types::health::{
+use swarm_api_types::map::ClusterOverviewRows;
+use swarm_api_types::map::health::{
     AbbreviatedNames, HealthIndicator, HealthSummary, HealthTone, HealthUpdate,
 };
-use swarm_api_types::map::ClusterOverviewRows;
 use swarm_app::Caller;
 use swarm_domain::collections::CollectMap as _;
 use swarm_health::indicators::{HealthLevel, Indicator, Indicators};

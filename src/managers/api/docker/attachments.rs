@@ -14,9 +14,9 @@ use axum::response::Response;
 use http::{Request, StatusCode, header, request};
 use serde_json::{Map, Value, json};
 use swarm_app::networks::attachments::{
-    self, ExistingContainer, NetworkChange, bridge, exists_on_engine, is_predefined, release,
-    reserve,
+    self, ExistingContainer, bridge, exists_on_engine, is_predefined, release, reserve,
 };
+use swarm_app::node_control::NetworkChange;
 use swarm_domain::TaskId;
 use swarm_domain::container::EMBEDDED_DNS_SERVER;
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest, LABEL};

@@ -14,13 +14,6 @@ use crate::{App, Caller, Error};
 /// The predefined networks of every engine.
 const PREDEFINED_NETWORKS: [&str; 4] = ["default", "bridge", "host", "none"];
 
-/// A change of a standalone container's cluster networks, with its address and gateway in that network.
-#[derive(Clone, Copy, Debug)]
-pub enum NetworkChange {
-    Joined { addr: Ipv4Addr, gateway: Ipv4Addr },
-    Left { addr: Ipv4Addr, gateway: Ipv4Addr },
-}
-
 /// An existing container, as reported by its engine.
 #[derive(Debug)]
 pub struct ExistingContainer<'a> {

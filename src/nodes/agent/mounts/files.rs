@@ -16,7 +16,7 @@ use swarm_domain::TaskId;
 use swarm_domain::container::{DnsConfig, EMBEDDED_DNS_SERVER, FileTarget};
 use swarm_domain::task::TASK_FILES_DIRECTORY;
 use swarm_env::ResolverConfig;
-use swarm_runtime::group::PAUSE_CONTAINER;
+use swarm_runtime::spec::group::PAUSE_CONTAINER;
 use swarm_runtime::spec::{
     file_names, image_mounts, secret_files, subpath_directory, subpath_mounts,
 };

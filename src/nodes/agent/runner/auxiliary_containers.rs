@@ -7,7 +7,7 @@ use std::time::Duration;
 use swarm_domain::container::auxiliary::AuxiliarySpec;
 use swarm_domain::{TaskCondition, TaskState};
 use swarm_env::{ExponentialBackoff, Instant};
-use swarm_runtime::group::PAUSE_CONTAINER;
+use swarm_runtime::spec::group::PAUSE_CONTAINER;
 use swarm_runtime::{Container, ContainerPhase};
 
 use super::{RunnerLoopControl, TaskRunner};

@@ -1,5 +1,7 @@
 //! The connector keeps a session with a manager open.
 
+pub(crate) mod migration;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use swarm_runtime::Runtime;
 use swarm_transport::{LinkError, ManagerLink};
 use tokio::sync::mpsc;
 
-use super::session_migration::SessionMigrationBackoff;
+use self::migration::SessionMigrationBackoff;
 use super::{ManagerSession, SessionEndReason};
 use crate::channels::{LogInputs, SessionInputs, publish_if_changed};
 use crate::fencing;

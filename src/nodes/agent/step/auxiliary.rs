@@ -5,7 +5,7 @@
 //! an init container that fails makes the task fail.
 
 use swarm_domain::container::auxiliary::{AuxiliaryRole, AuxiliarySpec};
-use swarm_runtime::group::PAUSE_CONTAINER;
+use swarm_runtime::spec::group::PAUSE_CONTAINER;
 use swarm_runtime::{AuxiliaryContainer, ContainerHealth, ContainerPhase};
 
 /// The next action for a task's auxiliary containers. Index 0 is the pause container; the init containers and sidecars

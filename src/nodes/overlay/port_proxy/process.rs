@@ -1,5 +1,8 @@
 //! The port proxy process: opens a socket for each published port, and reports its listening ports to the daemon.
 
+pub(crate) mod datagrams;
+pub(super) mod streams;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -17,8 +20,8 @@ use swarm_env::helper_process::{control_socket, receive_command};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::Semaphore;
 
-use super::datagrams::UdpListener;
-use super::{PortProxyCommand, PortProxyReply, ProxiedPort, streams};
+use self::datagrams::UdpListener;
+use super::{PortProxyCommand, PortProxyReply, ProxiedPort};
 
 /// The maximum number of concurrent TCP connections, and of UDP flows; lower if the host allows few open files.
 const MAX_CLIENTS: usize = 16_384;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
-use super::datagrams::UdpListener;
+use super::process::datagrams::UdpListener;
 use super::process::{SharedState, open};
 use super::*;
 
@@ -26,7 +26,9 @@ async fn half_close_and_reset_are_propagated() {
     let (socket, port) = open(Protocol::Tcp).unwrap();
     let listener = TcpListener::from_std(socket.into()).unwrap();
     let published = task.local_addr().unwrap().port();
-    shared.scope.spawn("listen", streams::accept_loop(Arc::clone(&shared), listener, published));
+    shared
+        .scope
+        .spawn("listen", process::streams::accept_loop(Arc::clone(&shared), listener, published));
     let visit = || TcpStream::connect((Ipv6Addr::LOCALHOST, port));
     // The task responds after the client has closed its sending direction.
     let mut client = visit().await.unwrap();

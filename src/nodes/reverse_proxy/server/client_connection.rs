@@ -10,7 +10,7 @@ use std::time::Duration;
 use swarm_env::{Clock, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::headers::ForwardedHeaders;
+use super::headers::{ConnectionInfo, ForwardedHeaders, HttpVersion};
 use super::service_index::ServiceCall;
 
 /// How often a connection's timeouts are checked.
@@ -21,32 +21,6 @@ const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const BODY_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a connection stays open without a request.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HttpVersion {
-    /// HTTP/1.x: one request at a time.
-    Http1,
-    /// HTTP/2: many concurrent requests.
-    Http2,
-}
-
-/// The properties of a client's connection, as determined when it is accepted.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ConnectionInfo {
-    pub(super) client: IpAddr,
-    /// The client's port; 0 if the address came from a PROXY protocol header.
-    pub(super) port: u16,
-    /// The address of this node that the client connected to.
-    pub(super) local_ip: IpAddr,
-    /// Whether the peer is a trusted proxy.
-    pub(super) trusted: bool,
-    /// Whether the connection uses TLS.
-    pub(super) secure: bool,
-    pub(super) http_version: HttpVersion,
-    /// The ends of the connection if the client is a task that calls a service; `None` for a client of routes.
-    pub(super) service_call: Option<ServiceCall>,
-    pub(super) at: Instant,
-}
 
 /// The state of a client's connection, which all its requests share.
 #[derive(Debug)]

@@ -17,8 +17,8 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::body::RequestBody;
-use super::client_connection::HttpVersion;
 use super::early_response::BackendStream;
+use super::headers::HttpVersion;
 use super::lazy_futures::LazyTimer;
 use super::pools::Backend;
 use super::socket::PeerSocket;

@@ -20,11 +20,11 @@ use swarm_env::Instant;
 use tokio::sync::{Notify, watch};
 
 use super::body::{ReplayableBody, RequestBody};
-use super::client_connection::HttpVersion;
 use super::connect::{
     self, BackendConnection, ConnectOptions, ConnectionReusePolicy, Http1Connection,
 };
 use super::context::RequestContext;
+use super::headers::HttpVersion;
 use super::lazy_futures::LazyTimer;
 use super::pages::ProxyError;
 use super::pools::{Backend, BackendChoice, BackendPool, BackendSelectionInput, InFlightRequest};

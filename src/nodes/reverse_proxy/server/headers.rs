@@ -5,6 +5,9 @@ use std::net::IpAddr;
 use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use swarm_env::Instant;
+
+use super::service_index::ServiceCall;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -18,8 +21,6 @@ const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection")
 /// The hop-by-hop headers, in addition to those that `Connection` lists.
 const HOP_BY_HOP_HEADERS: [&str; 6] =
     ["connection", "keep-alive", "proxy-connection", "te", "transfer-encoding", "upgrade"];
-
-use super::client_connection::ConnectionInfo;
 
 /// The values of the `X-Forwarded-*` headers for a client's connection.
 #[derive(Clone, Debug)]
@@ -210,13 +211,38 @@ pub(super) fn contains(value: &HeaderValue, word: &str) -> bool {
         .any(|it| it.trim().eq_ignore_ascii_case(word))
 }
 
+/// The properties of a client's connection, as determined when it is accepted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ConnectionInfo {
+    pub(super) client: IpAddr,
+    /// The client's port; 0 if the address came from a PROXY protocol header.
+    pub(super) port: u16,
+    /// The address of this node that the client connected to.
+    pub(super) local_ip: IpAddr,
+    /// Whether the peer is a trusted proxy.
+    pub(super) trusted: bool,
+    /// Whether the connection uses TLS.
+    pub(super) secure: bool,
+    pub(super) http_version: HttpVersion,
+    /// The ends of the connection if the client is a task that calls a service; `None` for a client of routes.
+    pub(super) service_call: Option<ServiceCall>,
+    pub(super) at: Instant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum HttpVersion {
+    /// HTTP/1.x: one request at a time.
+    Http1,
+    /// HTTP/2: many concurrent requests.
+    Http2,
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
     use swarm_env::Instant;
 
-    use super::super::client_connection::HttpVersion;
     use super::*;
 
     fn header_map(pairs: &[(&str, &str)]) -> HeaderMap {

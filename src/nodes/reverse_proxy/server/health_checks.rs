@@ -12,8 +12,8 @@ use swarm_domain::route::{BackendScheme, PoolHealthCheck};
 use swarm_env::Instant;
 
 use super::body::RequestBody;
-use super::client_connection::HttpVersion;
 use super::connect::{self, BackendConnection, ConnectOptions};
+use super::headers::HttpVersion;
 use super::pools::Backend;
 use super::worker::WorkerThreadState;
 

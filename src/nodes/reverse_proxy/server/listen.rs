@@ -17,17 +17,17 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-use super::client_connection::{
-    ActivityTrackingStream, ClientConnection, ConnectionInfo, HttpVersion, IDLE_TIMEOUT,
-};
+use super::client_connection::{ActivityTrackingStream, ClientConnection, IDLE_TIMEOUT};
 use super::connection_balancer::{
     AcceptedConnection, ConnectionBalancer, ConnectionSlot, HandoffReceiver,
 };
 use super::cork::WriteCoalescingStream;
+use super::headers::ConnectionInfo;
+use super::headers::HttpVersion;
 use super::lazy_futures::poll_when_woken;
 use super::proxy_protocol;
 use super::serve::serve;
-use super::service_calls::{self, revocation, revocation_deadline};
+use super::serve::service_calls::{self, revocation, revocation_deadline};
 use super::service_index::ServiceCall;
 use super::socket::PeerSocket;
 use super::worker::{WorkerExecutor, WorkerThreadState, spawn};

@@ -1,5 +1,7 @@
 //! Handles one request, from its head to the head of its response.
 
+pub(crate) mod service_calls;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -31,7 +33,6 @@ use super::middleware::{CompiledMiddleware, ErrorPages, RequestInfo, forward_aut
 use super::normalize::{self, MalformedRequest};
 use super::pages::{self, ErrorPageFormat, LocalResponse, ProxyError, RedirectKind};
 use super::raw_path::{RawPath, redirect_target};
-use super::service_calls;
 use super::state::PoolName;
 use super::worker::{WorkerThreadState, spawn};
 

@@ -32,11 +32,12 @@ use crate::command::{CommandEvent, StreamedCommand};
 use crate::directories::{self, DataDirectory};
 use crate::docker::models;
 use crate::platform::ImageContentAvailability;
+use crate::spec::{self, group};
 use crate::{
     ClusterImageSource, Container, ContainerChangeHint, ContainerCreationInput,
     ContainerLogOptions, ContainerPhase, DesiredBridgeNetwork, EngineImageIds, EngineObjectKind,
     EngineVolume, Error, FenceAction, HostsFileStage, LogLine, NameServerChange, PauseState,
-    RootUserMapping, Runtime, StandaloneContainer, SwarmMode, TemporaryPause, group, spec, stream,
+    RootUserMapping, Runtime, StandaloneContainer, SwarmMode, TemporaryPause, stream,
 };
 
 impl Runtime for DockerRuntime {

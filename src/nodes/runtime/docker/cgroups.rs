@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::freezer::is_container_id;
+const CONTAINER_ID_LENGTH: usize = 64;
 
 const ROOT: &str = "/sys/fs/cgroup";
 
@@ -28,4 +28,9 @@ impl Cgroup {
         let v1 = path_of(controller).map(|it| Self::V1(Path::new(ROOT).join(controller).join(it)));
         v1.or_else(|| path_of("").map(|it| Self::V2(Path::new(ROOT).join(it))))
     }
+}
+
+/// Whether a text is a whole container ID. A shorter one could occur in the name of any cgroup.
+pub fn is_container_id(text: &str) -> bool {
+    text.len() == CONTAINER_ID_LENGTH && text.bytes().all(|it| it.is_ascii_hexdigit())
 }

@@ -16,7 +16,8 @@ use futures::StreamExt as _;
 
 use super::volume::make_writable;
 use super::{Act, DockerRuntime, SLOW_REQUEST_TIMEOUT};
-use crate::{ContainerCreationInput, Error, group, spec};
+use crate::spec::{self, group};
+use crate::{ContainerCreationInput, Error};
 
 /// The name within its task of the container that shows the image's files. No container of a spec can have it.
 const IMAGE_CONTAINER: &str = ".image";

@@ -14,13 +14,6 @@ use super::cgroups::Cgroup;
 use super::{cgroups_of, is_process_of};
 use crate::PauseState;
 
-const CONTAINER_ID_LENGTH: usize = 64;
-
-/// Whether a text is a whole container ID. A shorter one could occur in the name of any cgroup.
-pub fn is_container_id(text: &str) -> bool {
-    text.len() == CONTAINER_ID_LENGTH && text.bytes().all(|it| it.is_ascii_hexdigit())
-}
-
 /// The cgroup that freezes a container's processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Freezer {

@@ -12,9 +12,10 @@ use tokio::sync::mpsc;
 
 use super::errors::Refusal;
 use super::{Act, DockerRuntime, MAX_GRACE_PERIOD, SLOW_REQUEST_TIMEOUT, START_TIMEOUT, classify};
+use crate::spec::{self, group};
 use crate::{
     AuxiliaryContainer, Container, ContainerCreationInput, ContainerLogOptions, ContainerPhase,
-    Error, LogLine, group, pause, platform, spec,
+    Error, LogLine, pause, platform,
 };
 
 /// The engine's ids of a task's containers.

@@ -10,8 +10,9 @@ use std::path::Path;
 use std::{fs, io};
 
 use super::DockerRuntime;
+use crate::spec::group;
 use crate::spec::hosts_file::{self, HostsFileInput};
-use crate::{ContainerCreationInput, Error, HostsFileStage, RootUserMapping, Runtime as _, group};
+use crate::{ContainerCreationInput, Error, HostsFileStage, RootUserMapping, Runtime as _};
 
 impl DockerRuntime {
     pub(super) async fn create_hosts_placeholder(

@@ -16,7 +16,8 @@ use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT};
 use crate::docker::rate_limit::ImagePullKey;
 use crate::docker::{rate_limit, request};
 use crate::platform::{self, ImageContentAvailability, ImageInspect};
-use crate::{ContainerCreationInput, EngineImageIds, Error, credentials, group, pull, spec};
+use crate::spec::{self, group};
+use crate::{ContainerCreationInput, EngineImageIds, Error, credentials, pull};
 
 /// Returns the error of a pull that has failed with the service's credentials and with the node's. Either may be the one
 /// that names the cause.

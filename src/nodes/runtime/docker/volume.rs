@@ -15,7 +15,8 @@ use bollard::models::{ContainerSummary, Volume, VolumeCreateRequest};
 
 use super::throwaway::is_throwaway;
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT};
-use crate::{EngineVolume, Error, group, spec};
+use crate::spec::{self, group};
+use crate::{EngineVolume, Error};
 
 impl DockerRuntime {
     /// The options of a volume, if it belongs to the `local` driver.

@@ -16,10 +16,11 @@ use tokio::sync::mpsc;
 use super::{
     EngineAvailability, FakeRuntime, HINT_QUEUE_CAPACITY, RecordedEngineCall, scripted_exit,
 };
+use crate::spec::{self, group};
 use crate::{
     Container, ContainerChangeHint, ContainerCreationInput, ContainerHealth, ContainerLogOptions,
     ContainerPhase, DesiredBridgeNetwork, EngineVolume, Error, LogLine, PauseState, Runtime,
-    SwarmMode, TemporaryPause, TemporaryPauseStatus, group, spec,
+    SwarmMode, TemporaryPause, TemporaryPauseStatus,
 };
 
 impl Runtime for FakeRuntime {

@@ -10,7 +10,8 @@ use swarm_domain::service::TaskTemplate;
 use swarm_domain::volume::subpath::{self, MissingSubpathPolicy};
 
 use super::{
-    ContainerCreationInput, Error, api_socket, cluster_volumes, expand, permanent, user_mount,
+    ContainerCreationInput, Error, api_socket, cluster_volumes, expand, permanent, run_directory,
+    user_mount,
 };
 
 /// A mount of a file or directory inside a volume, with its templates expanded.
@@ -51,13 +52,6 @@ pub fn subpath_mounts(plan: &ContainerCreationInput) -> Result<Vec<SubpathMount>
         });
     }
     Ok(all)
-}
-
-/// The daemon's run directory.
-pub(super) fn run_directory(plan: &ContainerCreationInput) -> &Path {
-    // The files of the main container are in `RUN/tasks/TASK`, and those of other containers one level below.
-    let depth = if plan.part.is_empty() { 2 } else { 3 };
-    plan.files_dir.ancestors().nth(depth).unwrap_or(&plan.files_dir)
 }
 
 /// The mount point on the host for the mount with the given index in a container's spec.

@@ -1,5 +1,8 @@
-//! Backup storage: a directory of the node, or a prefix in an [object store](super::bucket). Both support the same
+//! Backup storage: a directory of the node, or a prefix in an [object store](self::bucket). Both support the same
 //! operations.
+
+mod bucket;
+pub(crate) mod side_files;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -13,9 +16,9 @@ use swarm_domain::backup::restore_test::last_passed;
 use swarm_domain::backup::retention::{RetentionPolicy, expired_beside_extras};
 use swarm_env::{AsyncTaskScope, Env, files};
 
-use super::bucket::ObjectStore;
+use self::bucket::ObjectStore;
+use self::side_files::{BY_DEPLOYER, FAILED, PASSED, marked, side_files};
 use super::pack::BackupDigestAndSize;
-use super::side_files::{BY_DEPLOYER, FAILED, PASSED, marked, side_files};
 use crate::error::VolumeError;
 
 /// A reader of the raw bytes of a stored backup.

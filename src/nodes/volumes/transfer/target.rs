@@ -22,10 +22,11 @@ use super::digest_cache::{CachedFileDigests, VolumeDigestCache};
 use super::source::send_frame;
 use super::writer::{BlockWriter, TransferTargetFile};
 use crate::blocks::{
-    BLOCK_SIZE, BlockDigests, BlockHasher, BlockReader, Digest, FileBlockSelection, block_count,
+    BlockDigests, BlockHasher, BlockReader, Digest, FileBlockSelection, block_count,
 };
 use crate::error::VolumeError;
 use crate::marker;
+use crate::tree::BLOCK_SIZE;
 use crate::tree::{OverwrittenPathKind, ScannedFile, VolumeTree, hard_link, parent_of};
 
 /// Number of files that the target node of a volume transfer reports to the source node in one batch.

@@ -13,8 +13,9 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use swarm_env::files;
 use swarm_wire::node::{VolumeBlock, VolumeFile};
 
-use crate::blocks::{BLOCK_SIZE, BlockHasher, Digest};
+use crate::blocks::{BlockHasher, Digest};
 use crate::error::VolumeError;
+use crate::tree::BLOCK_SIZE;
 use crate::tree::VolumeTree;
 
 /// Number of blocks that are written concurrently: network disks have a high latency, but handle many requests at once.

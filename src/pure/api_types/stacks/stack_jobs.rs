@@ -1,13 +1,15 @@
 //! The bodies of the routes with which a manager plans and applies changes of a stack for a browser, and the messages of
 //! the stack job that does this work.
 
+pub mod stack_forms;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use swarm_domain::service::changes::FieldChange;
 use swarm_domain::stack::{DeployFile, DeployNumber, StackSnapshot};
 
-use crate::stacks::stack_forms::{StackFormRequest, StackFormResponse};
+use self::stack_forms::{StackFormRequest, StackFormResponse};
 use crate::stacks::stack_variables::{StoredVariablesEdit, VariablesPlan};
 
 /// The maximum size of the body of a request that plans or applies a change of a stack, in bytes.

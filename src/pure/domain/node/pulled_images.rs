@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::stored_image::familiar;
+use crate::service::image::tagged;
+
+/// The Docker Hub prefixes that engines omit from listed image names.
+const HUB: [&str; 3] = ["docker.io/library/", "index.docker.io/", "docker.io/"];
 
 /// The images that the swarm has pulled on one node, by image ID.
 pub type PulledImages = BTreeMap<String, PulledImage>;
@@ -28,4 +31,10 @@ impl PulledImage {
         }
         self.last_tag_time = last_tag_time;
     }
+}
+
+/// Converts an image reference to the form in which the engine lists it: without the Docker Hub prefix, and with a tag.
+pub(super) fn familiar(image: &str) -> String {
+    let short = HUB.iter().find_map(|hub| image.strip_prefix(hub)).unwrap_or(image);
+    tagged(short)
 }

@@ -4,12 +4,8 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
-use super::pulled_images::PulledImages;
+use super::pulled_images::{PulledImages, familiar};
 use crate::cluster_image::reference::{digest_of_engine_name, engine_image_name};
-use crate::service::image::tagged;
-
-/// The Docker Hub prefixes that engines omit from listed image names.
-const HUB: [&str; 3] = ["docker.io/library/", "index.docker.io/", "docker.io/"];
 
 /// An image on a node's disk, as the Docker Engine lists it.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Deserialize)]
@@ -115,12 +111,6 @@ impl StoredImage {
 /// The image names that the Docker Engine lists, without its `<none>` placeholder.
 fn without_placeholder<'a>(names: Option<&'a [String]>, nothing: &str) -> Vec<&'a str> {
     names.unwrap_or_default().iter().map(String::as_str).filter(|it| *it != nothing).collect()
-}
-
-/// Converts an image reference to the form in which the engine lists it: without the Docker Hub prefix, and with a tag.
-pub(super) fn familiar(image: &str) -> String {
-    let short = HUB.iter().find_map(|hub| image.strip_prefix(hub)).unwrap_or(image);
-    tagged(short)
 }
 
 #[cfg(test)]

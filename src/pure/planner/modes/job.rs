@@ -4,6 +4,8 @@
 //! leader nor a restarted node repeats it. `global` creates the tasks of jobs that run on every node, and `cron` decides
 //! when a scheduled job runs.
 
+mod cron;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -12,7 +14,6 @@ use swarm_domain::service::job::CronJobHistory;
 use swarm_domain::service::mode::JobConcurrencyAndCompletions;
 use swarm_domain::task::Slot;
 
-use super::cron;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
 use crate::slots::restart::{SlotRestartDecision, is_postponed, refill, slot_need};

@@ -1,6 +1,8 @@
 //! The assignment items that several nodes share. They are divided into sections, such as one for each network, so that a
 //! change is compared and encoded once, whichever combinations of networks the nodes are in.
 
+pub(crate) mod shared_items;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -10,8 +12,8 @@ use swarm_domain::node::assignment::{
 };
 use swarm_domain::{NetworkId, Position};
 
+use self::shared_items::SharedItems;
 use super::index::NetworkMembership;
-use super::shared_items::SharedItems;
 
 /// The assignment items that a node shares with the other nodes of its networks, such as endpoints and peers. They may
 /// come from a slightly older state snapshot than the node's own tasks.
@@ -39,7 +41,7 @@ struct SectionDiffKey {
 
 /// A part of the shared assignment items that a node gets either whole or not at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum AssignmentSection {
+pub(crate) enum AssignmentSection {
     /// The reverse proxy's secrets and error pages.
     ReverseProxy,
     /// All nodes, so that the network policy can distinguish hosts from external addresses.

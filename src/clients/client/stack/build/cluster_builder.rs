@@ -1,7 +1,7 @@
 //! Builds images on the cluster's build nodes, for deployments from git.
 
 mod buildkit_syntax;
-mod context;
+pub(crate) mod context;
 mod dockerfile;
 mod dockerignore;
 mod sources;
@@ -21,30 +21,13 @@ use swarm_values::units;
 use self::context::BuildContextFiles;
 use self::sources::CopiedPaths;
 use super::{BuildRequest, ImageBuilder};
-use crate::extensions::git_sources::{ClusterBuildRequest, ClusterBuildResponse};
+use crate::extensions::git_sources::{BuilderKind, ClusterBuildRequest, ClusterBuildResponse};
 use crate::observer::ClientWithOutputObserver;
 use crate::push::{ImageArchive, SourceImage};
 use crate::{Client, os};
 
 /// The maximum number of nodes on which one image is tried.
 const MAX_ATTEMPTS: usize = 3;
-
-/// The builders of an engine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BuilderKind {
-    /// The builder that obeys resource limits, and that every stack may use.
-    Classic,
-    /// The builder with a cache and the current Dockerfile syntax, which an admin must allow.
-    BuildKit,
-}
-
-impl BuilderKind {
-    /// Returns the builder that a build needs at least.
-    pub(crate) fn needed_for(spec: &BuildSpec) -> anyhow::Result<Self> {
-        let is_needed = BuildContextFiles::of(spec, Self::BuildKit)?.needs_buildkit();
-        Ok(if is_needed { Self::BuildKit } else { Self::Classic })
-    }
-}
 
 /// An image builder that sends each build context to a manager, which has it built on a node that an admin has chosen.
 #[derive(Debug)]

@@ -8,12 +8,9 @@ use std::collections::BTreeSet;
 use swarm_domain::cluster_image::{ClusterImageReference, ContentDigest, ImagePlatform};
 use swarm_manifest::Stack;
 
-use super::selection::BuiltContainer;
+use super::selection::{BuiltContainer, LABEL_BUILD_FINGERPRINTS};
 use crate::Client;
 use crate::push::SourceImage;
-
-/// The service label with the records of the service's builds, separated by spaces.
-pub(super) const LABEL_BUILD_FINGERPRINTS: &str = "com.docker.stack.builds";
 
 /// The digest of a build's inputs or of its result's content. Builds with an equal key are interchangeable.
 #[derive(Clone, Debug)]

@@ -14,6 +14,9 @@ use crate::observer::ClientWithOutputObserver;
 use crate::stack::stack_filter;
 use crate::{Client, reply};
 
+/// The service label with the records of the service's builds, separated by spaces.
+pub(super) const LABEL_BUILD_FINGERPRINTS: &str = "com.docker.stack.builds";
+
 /// Which services with a `build` section get a newly built image.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BuildPolicy {
@@ -194,6 +197,6 @@ fn record_running_image(container: &mut BuiltContainer, stack_name: &str, presen
         is_built || image.split('@').next() == Some(tagged(&container.image_in_file).as_str())
     };
     container.running_build = is_built.then_some(image);
-    let fingerprints = present.labels.get(super::reuse::LABEL_BUILD_FINGERPRINTS);
+    let fingerprints = present.labels.get(self::LABEL_BUILD_FINGERPRINTS);
     container.running_fingerprints = fingerprints.cloned().unwrap_or_default();
 }

@@ -1,6 +1,8 @@
 //! Plans the deployment of edited stack files without their folder. Built images, uploads, secrets, configs and the values
 //! of variables that are not stored stay as they are deployed.
 
+pub(crate) mod variable_edit;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api_types::stacks::stack_jobs::{
@@ -14,8 +16,8 @@ use swarm_domain::stack::{DeployFile, DeployNumber, DeploySource, StackSnapshot}
 use swarm_manifest::without_folder::{self, DeployedStack, VariableValue};
 use swarm_manifest::{LocatedMessage, Stack};
 
+use self::variable_edit::PendingVariables;
 use super::PlanNotes;
-use super::variable_edit::PendingVariables;
 use crate::Client;
 use crate::observer::ClientWithOutputObserver;
 use crate::stack::deploy::PlannedDeploy;

@@ -8,11 +8,11 @@ mod tests;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
-use swarm_api_types::stacks::stack_forms::{
-    StackFormEdit, StackFormRequest, StackFormResponse, StackFormService,
-};
 use swarm_api_types::stacks::stack_history::StackHistoryResponse;
 use swarm_api_types::stacks::stack_jobs::StackChange;
+use swarm_api_types::stacks::stack_jobs::stack_forms::{
+    StackFormEdit, StackFormRequest, StackFormResponse, StackFormService,
+};
 use swarm_domain::ServiceSpec;
 use swarm_domain::backup::preset::DatabasePreset;
 use swarm_domain::labels::{ROUTE, ROUTE_PASSWORD, ROUTE_PORT, ROUTE_REDIRECT};

@@ -12,7 +12,7 @@ use std::process::Stdio;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use swarm_env::{Env, Instant, files, helper_process};
-use swarm_runtime::docker::freezer::is_container_id;
+use swarm_runtime::docker::is_container_id;
 use tokio::process::Child;
 
 use crate::fencing::leader_timeout::uptime;

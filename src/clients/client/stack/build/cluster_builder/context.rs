@@ -11,7 +11,8 @@ use tar::{Builder, Header, HeaderMode};
 
 use super::dockerignore::DockerIgnore;
 use super::sources::CopiedPaths;
-use super::{BuilderKind, buildkit_syntax, dockerfile};
+use super::{buildkit_syntax, dockerfile};
+use crate::extensions::git_sources::BuilderKind;
 use crate::os;
 
 /// The name of the Dockerfile in the archive. The Dockerfile itself may be inline, ignored or outside the context.

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::{bail, ensure};
 use serde_json::Value;
-use swarm_api_types::stacks::stack_forms::StackFormVolume;
+use swarm_api_types::stacks::stack_jobs::stack_forms::StackFormVolume;
 use swarm_domain::backup::preset::DatabasePreset;
 use swarm_domain::cluster::stack_limits::StackLimits;
 use swarm_domain::collections::CollectMap as _;

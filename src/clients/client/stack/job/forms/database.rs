@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::ensure;
 use serde_json::json;
-use swarm_api_types::stacks::stack_forms::DatabaseEngine;
+use swarm_api_types::stacks::stack_jobs::stack_forms::DatabaseEngine;
 use swarm_domain::labels::extensions::{ALLOW, DEPENDS_ON, ENV, GENERATE};
 
 use super::{StackForm, entries};

@@ -1,7 +1,7 @@
 //! The form for the routes of a service, with their redirects and their password.
 
 use anyhow::{anyhow, ensure};
-use swarm_api_types::stacks::stack_forms::RoutePasswordEdit;
+use swarm_api_types::stacks::stack_jobs::stack_forms::RoutePasswordEdit;
 use swarm_domain::labels::{
     ROUTE, ROUTE_CANARY, ROUTE_PAGE, ROUTE_PASSWORD, ROUTE_PORT, ROUTE_PREFIX, ROUTE_RAW_PATH,
     ROUTE_REDIRECT, ROUTE_SHARE, ROUTE_TIMEOUT,

@@ -2,10 +2,10 @@
 
 use swarm_values::env::host_entry;
 
-use super::object::KubeObject;
-use super::service::qualified_names;
-use super::workload::Workload;
+use super::qualified_names;
 use crate::fields::YamlMappingReader;
+use crate::kubernetes::object::KubeObject;
+use crate::kubernetes::workload::Workload;
 use crate::unconverted::kubernetes as unconverted;
 
 /// The label of an `EndpointSlice` with the name of its Service.
@@ -13,7 +13,7 @@ const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 /// Adds `/etc/hosts` entries for a Kubernetes Service without a selector to all containers in the Service's namespace.
 /// Returns whether the Service has any endpoint addresses.
-pub(super) fn add_host_entries(
+pub(crate) fn add_host_entries(
     service: &KubeObject<'_>,
     spec: &YamlMappingReader<'_>,
     objects: &[KubeObject<'_>],

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::load::InputFile;
+use super::InputFile;
 use crate::diagnostics::{Diagnostics, SourcePosition};
 use crate::fields::YamlMappingReader;
 use crate::unconverted::kubernetes as unconverted;
@@ -17,15 +17,15 @@ const KUSTOMIZE_HINT: &str = "kubectl kustomize FOLDER | swarm stack deploy -c -
 
 /// A manifest file that a kustomization lists, and the namespace that the kustomization assigns to the file's objects, if
 /// any.
-pub(super) type ListedFile = (InputFile, Option<String>);
+pub(crate) type ListedFile = (InputFile, Option<String>);
 
 /// Whether a file is a kustomization.
-pub(super) fn is_kustomization(path: &Path) -> bool {
+pub(crate) fn is_kustomization(path: &Path) -> bool {
     path.file_name().is_some_and(|name| FILE_NAMES.iter().any(|known| name == *known))
 }
 
 /// Returns the files that a kustomization lists, including those of nested kustomizations.
-pub(super) fn files(
+pub(crate) fn files(
     list: &Path,
     bytes: &[u8],
     depth: usize,

@@ -12,7 +12,7 @@ use swarm_domain::{
     ServiceId,
 };
 
-use super::shared::AssignmentSection;
+use super::AssignmentSection;
 use crate::Table;
 use crate::network::endpoints::EndpointIndex;
 
@@ -25,10 +25,10 @@ pub struct SharedItems {
     pub(crate) sets: Table<(NetworkId, ServiceId), EndpointSet>,
     pub(crate) networks: Table<NetworkId, Network>,
     pub(crate) peers: Table<NodeId, OverlayPeer>,
-    pub(super) proxy_secrets: Table<SecretId, Secret>,
-    pub(super) pages: Table<ConfigId, Config>,
+    pub(crate) proxy_secrets: Table<SecretId, Secret>,
+    pub(crate) pages: Table<ConfigId, Config>,
     /// The position at which each section last changed. A section without one is empty, or belongs to no network.
-    pub(super) versions: Table<AssignmentSection, Position>,
+    pub(crate) versions: Table<AssignmentSection, Position>,
 }
 
 impl SharedItems {
@@ -54,7 +54,7 @@ impl SharedItems {
         next
     }
 
-    pub(super) fn version_of(&self, section: AssignmentSection) -> Option<Position> {
+    pub(crate) fn version_of(&self, section: AssignmentSection) -> Option<Position> {
         self.versions.get(&section).map(|it| **it)
     }
 
@@ -64,7 +64,7 @@ impl SharedItems {
     }
 
     /// Returns the keys of a section's items that may differ between two versions. The time does not depend on other sections.
-    pub(super) fn differences_in(
+    pub(crate) fn differences_in(
         &self,
         other: &Self,
         section: AssignmentSection,
@@ -103,12 +103,12 @@ impl SharedItems {
     }
 
     /// The endpoint sets of all services on a network.
-    pub(super) fn sets_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<EndpointSet>> {
+    pub(crate) fn sets_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<EndpointSet>> {
         let [first, last] = [ServiceId::MIN, ServiceId::MAX].map(|end| (network, end));
         self.sets.range(first..=last).map(|(_, set)| set)
     }
 
-    pub(super) fn gateways_in(
+    pub(crate) fn gateways_in(
         &self,
         network: NetworkId,
     ) -> impl Iterator<Item = &Arc<NetworkNode>> {
@@ -117,7 +117,7 @@ impl SharedItems {
     }
 
     /// Whether two versions have the same secrets and configs.
-    pub(super) fn has_same_secrets_and_configs(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_secrets_and_configs(&self, other: &Self) -> bool {
         self.proxy_secrets == other.proxy_secrets && self.pages == other.pages
     }
 

@@ -10,7 +10,7 @@ use swarm_domain::ServiceSpec;
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::ContainerSpec;
 
-use super::{ContainerCreationInput, pause, spec};
+use crate::{ContainerCreationInput, pause, spec};
 pub use swarm_domain::container::auxiliary::LABEL_CONTAINER as LABEL;
 use swarm_domain::container::auxiliary::engine_name;
 
@@ -63,7 +63,7 @@ impl ContainerCreationInput {
 }
 
 /// The name of a container in the engine.
-pub(super) fn name(plan: &ContainerCreationInput, part: &str) -> String {
+pub(crate) fn name(plan: &ContainerCreationInput, part: &str) -> String {
     let task = plan.task.name(&plan.spec.name);
     match part {
         "" => task,
@@ -74,7 +74,7 @@ pub(super) fn name(plan: &ContainerCreationInput, part: &str) -> String {
 }
 
 /// Adjusts the create request of a container in a multi-container task, so that the containers share namespaces.
-pub(super) fn share_namespaces(plan: &ContainerCreationInput, body: &mut ContainerCreateBody) {
+pub(crate) fn share_namespaces(plan: &ContainerCreationInput, body: &mut ContainerCreateBody) {
     if plan.part.is_empty() && !plan.spec.task_template.has_pause_container() {
         return;
     }

@@ -14,17 +14,17 @@ use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
 use swarm_domain::route::ProxyListener;
 use tokio::net::TcpStream;
 
-use super::body::ResponseBodySource;
-use super::context::RequestContext;
-use super::forward::connect_to_task;
-use super::lazy_futures::poll_when_woken;
-use super::pages::{ErrorPageFormat, LocalResponse, ProxyError};
-use super::serve::proxy_to_task;
-use super::service_index::ServiceCall;
-use super::socket::PeerSocket;
-use super::state::PoolName;
-use super::worker::WorkerThreadState;
-use super::{counted_copy, headers, normalize};
+use super::proxy_to_task;
+use crate::server::body::ResponseBodySource;
+use crate::server::context::RequestContext;
+use crate::server::forward::connect_to_task;
+use crate::server::lazy_futures::poll_when_woken;
+use crate::server::pages::{ErrorPageFormat, LocalResponse, ProxyError};
+use crate::server::service_index::ServiceCall;
+use crate::server::socket::PeerSocket;
+use crate::server::state::PoolName;
+use crate::server::worker::WorkerThreadState;
+use crate::server::{counted_copy, headers, normalize};
 
 /// How long a connection waits for the configuration that admits it. nftables may learn of a new caller first.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +35,7 @@ const CONNECTED_STATUS: u16 = 200;
 const CONNECT_FAILED_STATUS: u16 = 502;
 
 /// Returns the call that a connection belongs to; `None` if it is from a client of ports 80 and 443.
-pub(super) fn classify(
+pub(crate) fn classify(
     worker: &WorkerThreadState,
     stream: &TcpStream,
     caller: IpAddr,
@@ -66,7 +66,7 @@ fn original_destination(stream: &TcpStream, local_ip: IpAddr) -> Option<SocketAd
 }
 
 /// Waits until the configuration admits a call, and returns the protocol of its port.
-pub(super) async fn admission(
+pub(crate) async fn admission(
     worker: &WorkerThreadState,
     call: ServiceCall,
 ) -> io::Result<ProxiedProtocol> {
@@ -88,7 +88,7 @@ fn admitted_protocol(worker: &WorkerThreadState, call: ServiceCall) -> Option<Pr
 
 /// Completes when the configuration no longer admits a call with this protocol. Never completes without a call, or in a
 /// process that drains, which discards its configuration.
-pub(super) async fn revocation(
+pub(crate) async fn revocation(
     worker: &WorkerThreadState,
     call: Option<ServiceCall>,
     protocol: ProxiedProtocol,
@@ -106,7 +106,7 @@ pub(super) async fn revocation(
 }
 
 /// Completes when a connection must be closed, because the grace period after its [`revocation`] has ended.
-pub(super) async fn revocation_deadline(
+pub(crate) async fn revocation_deadline(
     worker: &WorkerThreadState,
     call: Option<ServiceCall>,
     protocol: ProxiedProtocol,
@@ -116,7 +116,7 @@ pub(super) async fn revocation_deadline(
 }
 
 /// Forwards a request to a task of the called service. Its path and its end-to-end headers stay as they are.
-pub(super) async fn forward_request(
+pub(crate) async fn forward_request(
     context: &mut RequestContext,
     call: ServiceCall,
     head: &mut Parts,
@@ -143,7 +143,7 @@ pub(super) async fn forward_request(
 }
 
 /// Connects a caller to the task with the fewest connections, and copies data until both have closed their connections.
-pub(super) async fn forward_connection(
+pub(crate) async fn forward_connection(
     worker: &WorkerThreadState,
     call: ServiceCall,
     caller: PeerSocket,

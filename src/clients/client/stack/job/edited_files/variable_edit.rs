@@ -13,29 +13,29 @@ use swarm_domain::stack::variables::{StoredVariables, UnconfirmedVariables};
 use swarm_domain::stack::{DeployFile, StackSnapshot};
 use swarm_domain::text::base64;
 
-use super::PlannedStackChange;
-use super::edited_files::StackFileEdit;
+use super::StackFileEdit;
 use crate::Client;
 use crate::observer::ClientWithOutputObserver;
 use crate::stack::files::check_name;
+use crate::stack::job::PlannedStackChange;
 use crate::stack::plan::{OrphanedServicePolicy, StackPlan};
 use crate::stack::request::ImageResolution;
 
 /// The stored variables of a stack before and after a change.
 #[derive(Clone, Default)]
-pub(super) struct PendingVariables {
-    pub(super) before: StoredVariables,
-    pub(super) after: StoredVariables,
+pub(crate) struct PendingVariables {
+    pub(crate) before: StoredVariables,
+    pub(crate) after: StoredVariables,
     /// The variables whose running values a deployment must not keep.
     removed: BTreeSet<String>,
     /// The deployers' changes that this change does not confirm.
-    pub(super) unconfirmed: UnconfirmedVariables,
+    pub(crate) unconfirmed: UnconfirmedVariables,
     /// The variables that this change confirms, which are stored even if their values stay.
     confirmed: BTreeSet<String>,
 }
 
 impl PendingVariables {
-    pub(super) async fn read(
+    pub(crate) async fn read(
         client: &Client,
         stack: &str,
         history: &StackHistoryResponse,
@@ -53,7 +53,7 @@ impl PendingVariables {
     }
 
     /// Adds the values that were entered for a deployment. A variable that is left unset is removed.
-    pub(super) fn add_entered(
+    pub(crate) fn add_entered(
         &mut self,
         entered: &BTreeMap<String, Option<String>>,
     ) -> anyhow::Result<()> {
@@ -78,7 +78,7 @@ impl PendingVariables {
     }
 
     /// Returns the variables that a deployment leaves unset, because they were removed.
-    pub(super) fn unset(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn unset(&self) -> impl Iterator<Item = &String> {
         self.removed.iter().filter(|name| !self.after.0.contains_key(*name))
     }
 
@@ -92,14 +92,14 @@ impl PendingVariables {
         UpdateStoredVariablesRequest { set, remove: remove.cloned().collect() }
     }
 
-    pub(super) fn describe(&self, deployment: VariablesDeployment) -> VariablesPlan {
+    pub(crate) fn describe(&self, deployment: VariablesDeployment) -> VariablesPlan {
         let UpdateStoredVariablesRequest { set, remove: removed } = self.request();
         let (replaced, added) = set.into_keys().partition(|it| self.before.0.contains_key(it));
         VariablesPlan { added, replaced, removed, deployment }
     }
 
     /// Adds to the error of a deployment that the change of the variables has outlasted it.
-    pub(super) fn explain_failure(&self, error: anyhow::Error) -> anyhow::Error {
+    pub(crate) fn explain_failure(&self, error: anyhow::Error) -> anyhow::Error {
         let UpdateStoredVariablesRequest { set, remove } = self.request();
         let names: Vec<_> = set.into_keys().chain(remove).collect();
         if names.is_empty() {
@@ -111,7 +111,7 @@ impl PendingVariables {
         )
     }
 
-    pub(super) async fn store(&self, client: &Client, stack: &str) -> anyhow::Result<()> {
+    pub(crate) async fn store(&self, client: &Client, stack: &str) -> anyhow::Result<()> {
         if self.before == self.after && self.confirmed.is_empty() {
             return Ok(());
         }
@@ -120,16 +120,16 @@ impl PendingVariables {
 }
 
 /// An edit of stored variables, with the stack that it is for.
-pub(super) struct VariableEditPlanner<'a> {
-    pub(super) stack: &'a str,
-    pub(super) current: &'a StackSnapshot,
-    pub(super) history: &'a StackHistoryResponse,
-    pub(super) edit: &'a StoredVariablesEdit,
+pub(crate) struct VariableEditPlanner<'a> {
+    pub(crate) stack: &'a str,
+    pub(crate) current: &'a StackSnapshot,
+    pub(crate) history: &'a StackHistoryResponse,
+    pub(crate) edit: &'a StoredVariablesEdit,
 }
 
 impl VariableEditPlanner<'_> {
     /// Adds the edit to `pending`, and plans its deployment. Returns `None` if the stack's files then have errors.
-    pub(super) async fn plan(
+    pub(crate) async fn plan(
         &self,
         session: &mut ClientWithOutputObserver<'_>,
         pending: &mut PendingVariables,

@@ -16,8 +16,8 @@ use tokio::io::Interest;
 use tokio::net::UdpSocket;
 use tokio::sync::{Notify, OwnedSemaphorePermit};
 
-use super::process::SharedState;
-use super::source_address_for;
+use super::SharedState;
+use crate::port_proxy::source_address_for;
 
 /// The idle timeout of a flow before and after its first reply. The values match the kernel's connection tracking.
 const FLOW_IDLE_TIMEOUTS: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(120)];
@@ -30,7 +30,7 @@ const MAX_DATAGRAM_BYTES: usize = 65_536;
 type FlowKey = (SocketAddrV6, [u8; 16]);
 
 /// The UDP listener for one published port.
-pub(super) struct UdpListener {
+pub(crate) struct UdpListener {
     shared: Arc<SharedState>,
     socket: UdpSocket,
     published: u16,
@@ -49,12 +49,12 @@ struct DatagramFlow {
 }
 
 impl UdpListener {
-    pub(super) const fn new(shared: Arc<SharedState>, socket: UdpSocket, published: u16) -> Self {
+    pub(crate) const fn new(shared: Arc<SharedState>, socket: UdpSocket, published: u16) -> Self {
         Self { shared, socket, published, flows: Mutex::new(BTreeMap::new()) }
     }
 
     /// Receives datagrams from clients forever. Datagrams of new clients are dropped while the flow limit is reached.
-    pub(super) async fn serve(self: &Arc<Self>) {
+    pub(crate) async fn serve(self: &Arc<Self>) {
         let mut buffer = vec![0; MAX_DATAGRAM_BYTES];
         loop {
             let got = self.socket.async_io(Interest::READABLE, || self.receive(&mut buffer));
@@ -102,7 +102,9 @@ impl UdpListener {
         }
         let socket =
             UdpSocket::bind(SocketAddr::from((source_address_for(*client.0.ip()), 0))).await?;
-        socket.connect(SocketAddr::from((super::UPSTREAM_ADDRESS, self.published))).await?;
+        socket
+            .connect(SocketAddr::from((crate::port_proxy::UPSTREAM_ADDRESS, self.published)))
+            .await?;
         // Until the runtime has seen that it is writable, `try_send` would lose the first datagram.
         socket.writable().await?;
         let flow = DatagramFlow { client, own, socket, activity: Notify::new(), _permit: permit };

@@ -18,14 +18,14 @@ use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::channels::{AddressOverrides, ConnectionState, TrafficClass};
+use super::{AddressOverrides, ConnectionState, TrafficClass};
 
 /// The timeout of a TCP connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// The timeout of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(2_000);
 /// The same for sessions and for Raft, which may be queued behind thousands of agents, and would start at the end again.
-pub(super) const QUEUED_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(7);
+pub(crate) const QUEUED_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long sent data may stay unacknowledged before the kernel closes the connection (`TCP_USER_TIMEOUT`). An
 /// unresponsive manager must be detected before the node's lease (heartbeat timeout) expires, so that the agent can
 /// switch to another manager in time.
@@ -48,7 +48,7 @@ const MAX_SEGMENT_SIZE: u32 = 1_220;
 
 /// Opens connections to one manager address, and tracks the state of the newest connection.
 #[derive(Debug)]
-pub(super) struct Dialer {
+pub(crate) struct Dialer {
     addr: SocketAddr,
     class: TrafficClass,
     overrides: AddressOverrides,
@@ -60,7 +60,7 @@ pub(super) struct Dialer {
 }
 
 impl Dialer {
-    pub(super) fn new(
+    pub(crate) fn new(
         addr: SocketAddr,
         class: TrafficClass,
         overrides: AddressOverrides,
@@ -78,12 +78,12 @@ impl Dialer {
         overrides.get(&self.addr).copied().unwrap_or(self.addr)
     }
 
-    pub(super) fn state(&self) -> watch::Receiver<ConnectionState> {
+    pub(crate) fn state(&self) -> watch::Receiver<ConnectionState> {
         self.state.subscribe()
     }
 
     /// Why the last attempt or connection failed, if known.
-    pub(super) fn last_error(&self) -> Option<String> {
+    pub(crate) fn last_error(&self) -> Option<String> {
         self.last_error.lock().clone()
     }
 
@@ -92,7 +92,7 @@ impl Dialer {
     }
 
     /// Connects to the manager with this node's TLS settings.
-    pub(super) async fn dial(
+    pub(crate) async fn dial(
         self: Arc<Self>,
         config: ClientTls,
     ) -> io::Result<CloseReportingConnection> {
@@ -159,7 +159,7 @@ impl Dialer {
 
 /// Opens a TCP connection to another node with a small maximum segment size. Otherwise, a network path that silently
 /// drops large packets would let heartbeats pass but nothing else.
-pub(super) async fn connect_tcp(addr: SocketAddr) -> io::Result<TcpStream> {
+pub(crate) async fn connect_tcp(addr: SocketAddr) -> io::Result<TcpStream> {
     let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     setsockopt(&socket, sockopt::TcpMaxSeg, &MAX_SEGMENT_SIZE)?;
     socket.connect(addr).await
@@ -167,7 +167,7 @@ pub(super) async fn connect_tcp(addr: SocketAddr) -> io::Result<TcpStream> {
 
 /// Opens a TLS connection to a peer, which must present a manager certificate of this cluster. The error messages are
 /// meant to be shown to users.
-pub(super) async fn connect(
+pub(crate) async fn connect(
     addr: SocketAddr,
     config: ClientTls,
     env: &Env,
@@ -231,7 +231,7 @@ fn describe_connect_error(error: &io::Error) -> String {
 
 /// A connection that reports its end to the [`Dialer`].
 #[derive(Debug)]
-pub(super) struct CloseReportingConnection {
+pub(crate) struct CloseReportingConnection {
     tls: TlsStream<TcpStream>,
     dialer: Arc<Dialer>,
     number: u64,

@@ -23,8 +23,8 @@ use tokio::sync::mpsc;
 use self::request::{
     IDLE_TIMEOUT, MAX_ATTEMPTS, S3RequestBody, element_texts, elements, error_message,
 };
-use super::pack::BackupDigestAndSize;
-use super::storage::{BackupReader, StoredBackupFile, blocking};
+use super::{BackupReader, StoredBackupFile, blocking};
+use crate::backup::pack::BackupDigestAndSize;
 use crate::error::VolumeError;
 
 /// Minimum part size of an S3 multipart upload. The part limits are chosen to suit all common S3 servers: not all accept

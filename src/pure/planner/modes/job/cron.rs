@@ -10,8 +10,8 @@ use swarm_domain::service::job::{CronJobHistory, CronJobRun, JobSchedule, Overla
 use swarm_domain::task::Slot;
 use swarm_domain::{TaskState, Timestamp};
 
-use super::global::qualifies;
-use super::job;
+use crate::modes::global::qualifies;
+use crate::modes::job;
 use crate::pass::PlanningPass;
 use crate::service_plan::{PlannedTask, ServicePlan};
 use crate::slots::restart::{SlotRestartDecision, ended_before_start, slot_need};

@@ -14,9 +14,9 @@ use swarm_domain::backup::restore_test::{RestoreTest, RestoreTestOutcome};
 use swarm_domain::text::hex;
 use swarm_env::crypto::digest;
 
-use super::pack::HEAD_SIZE;
-use super::storage::{BackupReader, BackupStorage, StoredBackupFile};
+use super::{BackupReader, BackupStorage, StoredBackupFile};
 use crate::archive::unreadable;
+use crate::backup::pack::HEAD_SIZE;
 use crate::error::VolumeError;
 
 pub(crate) const PASSED: &str = ".passed";

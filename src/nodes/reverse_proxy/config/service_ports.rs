@@ -7,20 +7,20 @@ use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::traffic::proxied_ports::{ProxiedVipPort, TrafficDestination};
 use swarm_domain::{AssignmentSet, ServiceSpec, TaskId};
 
-use super::config::serving_tasks;
-use super::protocol::{ServicePort, ServicePortBackends, TaskEndpoint};
+use super::serving_tasks;
+use crate::protocol::{ServicePort, ServicePortBackends, TaskEndpoint};
 
 /// The proxied ports of virtual IPs, by a name that is unique on the node.
-pub(super) type ServicePorts = BTreeMap<String, ServicePort>;
+pub(crate) type ServicePorts = BTreeMap<String, ServicePort>;
 
 /// Returns the ports that have a caller on this node. `local` holds the health of this node's tasks.
-pub(super) fn of(set: &AssignmentSet, local: &BTreeMap<TaskId, bool>) -> ServicePorts {
+pub(crate) fn of(set: &AssignmentSet, local: &BTreeMap<TaskId, bool>) -> ServicePorts {
     let called = set.proxied_vip_ports().into_iter().filter(|it| !it.callers.is_empty());
     called.map(|it| (name(&it), service_port(it, local))).collect_map()
 }
 
 /// Returns the ports that differ between two configurations; `None` for those that were removed.
-pub(super) fn changes(
+pub(crate) fn changes(
     before: &ServicePorts,
     after: &ServicePorts,
 ) -> BTreeMap<String, Option<ServicePort>> {

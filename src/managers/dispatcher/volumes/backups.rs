@@ -14,8 +14,8 @@ use swarm_wire::node::{
     VolumeRestore,
 };
 
-use super::tunnels::NodeTunnels;
-use super::volumes::RestoreOptions;
+use super::RestoreOptions;
+use crate::tunnels::NodeTunnels;
 
 /// The result of listing a backup location (a path or an S3 URL) on a node: a single file, or a list of a volume's
 /// backups.
@@ -39,8 +39,8 @@ pub struct ListedBackupFile {
 /// The stream on which a node reports a restore test, if it runs one.
 #[derive(Debug)]
 pub struct RestoreTestStream {
-    pub(super) node: String,
-    pub(super) tunnel: Tunnel,
+    pub(crate) node: String,
+    pub(crate) tunnel: Tunnel,
 }
 
 impl RestoreTestStream {

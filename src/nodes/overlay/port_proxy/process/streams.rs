@@ -9,8 +9,8 @@ use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::copy_bidirectional_with_sizes;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use super::process::SharedState;
-use super::source_address_for;
+use super::SharedState;
+use crate::port_proxy::source_address_for;
 
 /// How long a task may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ const ACCEPT_ERROR_DELAY: Duration = Duration::from_millis(100);
 const BUFFER_BYTES: usize = 16 << 10;
 
 /// Accepts the clients of a published port forever. At the connection limit, they wait in the backlog.
-pub(super) async fn accept_loop(shared: Arc<SharedState>, listener: TcpListener, published: u16) {
+pub(crate) async fn accept_loop(shared: Arc<SharedState>, listener: TcpListener, published: u16) {
     while let Ok(permit) = Arc::clone(&shared.streams).acquire_owned().await {
         let Ok((client, from)) = listener.accept().await else {
             shared.env.clock.sleep(ACCEPT_ERROR_DELAY).await;
@@ -71,5 +71,5 @@ async fn connect(from: IpAddr, published: u16) -> io::Result<TcpStream> {
     let IpAddr::V6(from) = from else { return Err(io::ErrorKind::InvalidInput.into()) };
     let socket = TcpSocket::new_v4()?;
     socket.bind(SocketAddr::from((source_address_for(from), 0)))?;
-    socket.connect(SocketAddr::from((super::UPSTREAM_ADDRESS, published))).await
+    socket.connect(SocketAddr::from((crate::port_proxy::UPSTREAM_ADDRESS, published))).await
 }

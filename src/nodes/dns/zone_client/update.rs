@@ -9,7 +9,7 @@ use hickory_server::proto::serialize::binary::BinEncoder;
 use swarm_domain::certificate::TsigKey;
 use swarm_env::crypto;
 
-use super::zone_client::{DnsRecordChange, TxtRecord};
+use super::{DnsRecordChange, TxtRecord};
 
 /// The TTL of ACME challenge records, in seconds.
 const TTL: u32 = 60;
@@ -19,7 +19,7 @@ const FUDGE: u16 = 300;
 
 /// Builds the dynamic update that adds a TXT record to a zone or removes exactly that record. Other records with the same
 /// name are kept, because they belong to other ACME orders.
-pub(super) fn update(
+pub(crate) fn update(
     id: u16,
     zone: &Name,
     record: &TxtRecord,
@@ -39,7 +39,7 @@ pub(super) fn update(
 }
 
 /// Signs a message; `now` is in seconds since 1970. Returns it as bytes.
-pub(super) fn sign(mut message: Message, key: &TsigKey, now: u64) -> Result<Vec<u8>, String> {
+pub(crate) fn sign(mut message: Message, key: &TsigKey, now: u64) -> Result<Vec<u8>, String> {
     let encode = |message: &Message| message.to_vec().map_err(|error| error.to_string());
     let named = |text: &str| {
         let mut name = Name::from_ascii(text).map_err(|error| error.to_string())?;
@@ -67,7 +67,7 @@ pub(super) fn sign(mut message: Message, key: &TsigKey, now: u64) -> Result<Vec<
 }
 
 /// Returns the reason why a name server rejected an update; `None` if it applied the update.
-pub(super) fn rejection_reason(response: &Message) -> Option<String> {
+pub(crate) fn rejection_reason(response: &Message) -> Option<String> {
     let code = response.metadata.response_code;
     if code == ResponseCode::NoError {
         return None;

@@ -2,9 +2,9 @@
 
 use serde::Serialize;
 
-use super::cluster_backups::BackupSchedule;
-use super::map::ClusterOverviewRows;
-use super::status::{ClusterStatus, StatusAlarm, StatusProblem};
+use super::ClusterOverviewRows;
+use crate::cluster_backups::BackupSchedule;
+use crate::status::{ClusterStatus, StatusAlarm, StatusProblem};
 
 /// A report, and the indicators that have changed since the previous one. The first of a stream has all indicators.
 #[derive(Clone, Debug, Serialize)]

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use swarm_env::ExponentialBackoff;
 
-use super::ManagerSession;
-use super::connector::ManagerConnector;
+use super::ManagerConnector;
 use crate::reconnect::SessionClient as _;
+use crate::session::ManagerSession;
 
 /// Maximum delay between two attempts to move the session to another manager. With it, a manager that never responds
 /// costs one connection attempt every five minutes.
