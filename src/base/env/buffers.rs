@@ -9,7 +9,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 /// A pool of reusable buffers. Clones share the pool.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("BufferPool({capacity:?})")]
 pub struct BufferPool {
     spare: Arc<Mutex<Vec<Vec<u8>>>>,
     capacity: usize,
@@ -19,12 +20,6 @@ pub struct BufferPool {
 pub struct PooledBuffer {
     bytes: Vec<u8>,
     pool: BufferPool,
-}
-
-impl fmt::Debug for BufferPool {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BufferPool").field("capacity", &self.capacity).finish_non_exhaustive()
-    }
 }
 
 impl fmt::Debug for PooledBuffer {

@@ -9,8 +9,6 @@ mod site_key;
 mod tag;
 mod task_tls;
 
-use std::fmt;
-
 use ring::aead::{self, Aad, LessSafeKey, Nonce, UnboundKey};
 use ring::{digest, hmac, pbkdf2};
 
@@ -42,16 +40,11 @@ pub struct DecryptError;
 ///
 /// Nonces are random. With 96 bits, 2^32 messages per key have a risk of 2^-32 that a nonce repeats; callers with more
 /// messages derive further keys with [`EncryptionKey::derive`].
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("(hidden)")]
 pub struct EncryptionKey {
     key: LessSafeKey,
     derive: hmac::Key,
-}
-
-impl fmt::Debug for EncryptionKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(hidden)")
-    }
 }
 
 impl EncryptionKey {
@@ -120,15 +113,10 @@ pub fn legacy_digest(bytes: &[u8]) -> [u8; 20] {
 }
 
 /// An incremental SHA-256 hasher.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("(hidden)")]
 pub struct Hasher {
     context: digest::Context,
-}
-
-impl fmt::Debug for Hasher {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(hidden)")
-    }
 }
 
 impl Default for Hasher {

@@ -100,7 +100,6 @@ pub struct UnknownLogFormat(String);
 /// The error for a Raft log that cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process holds the lock on the Raft log.
     #[error("it is in use by another process")]
     Locked,
     /// The stored Raft log is corrupt and cannot be read.

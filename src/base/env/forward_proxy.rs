@@ -45,18 +45,13 @@ impl fmt::Display for HttpOrigin {
 }
 
 /// An HTTP forward proxy.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("ForwardProxy({origin:?})")]
 pub struct ForwardProxy {
     /// The address of the proxy.
     pub origin: HttpOrigin,
     /// The value of the header `Proxy-Authorization`, if the proxy's URL has credentials.
     pub authorization: Option<String>,
-}
-
-impl fmt::Debug for ForwardProxy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ForwardProxy").field("origin", &self.origin).finish_non_exhaustive()
-    }
 }
 
 impl ForwardProxy {

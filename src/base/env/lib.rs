@@ -70,7 +70,6 @@ pub struct Env {
     pub machine: Arc<dyn HostInfo>,
     /// Bugs that tests switch on to prove that other tests find them; none in production.
     pub faults: InjectedFaults,
-    /// The metrics of this process.
     pub metrics: Arc<Metrics>,
     /// The time zone rules of the machine.
     pub time_zones: HostTimeZones,

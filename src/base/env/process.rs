@@ -15,7 +15,6 @@ pub struct ProcessUsage {
     pub resident: u64,
     /// Bytes of address space.
     pub virtual_memory: u64,
-    /// Number of threads.
     pub threads: u64,
     /// Number of open file descriptors.
     pub open_fds: u64,

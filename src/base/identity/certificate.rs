@@ -1,7 +1,5 @@
 //! A node's private key, its certificate request, and its certificate.
 
-use std::fmt;
-
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -15,14 +13,10 @@ use x509_parser::x509::AttributeTypeAndValue;
 use super::{IdentityError, NodeIdentity, role_name};
 
 /// A node's private key (ECDSA P-256). Each certificate gets a new one.
+#[derive(derive_more::Debug)]
+#[debug("NodeKey(hidden)")]
 pub struct NodeKey {
     pair: KeyPair,
-}
-
-impl fmt::Debug for NodeKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeKey(hidden)")
-    }
 }
 
 impl NodeKey {
@@ -86,7 +80,8 @@ pub fn node_id_of(public_key: &[u8]) -> NodeId {
 }
 
 /// A node's certificate and its content. Reading one does not check who signed it.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Certificate({identity}, until {not_after})")]
 pub struct Certificate {
     /// The node, cluster and role that the certificate names.
     pub identity: NodeIdentity,
@@ -96,12 +91,6 @@ pub struct Certificate {
     pub not_after: Timestamp,
     /// The certificate in DER form.
     pub der: CertificateDer<'static>,
-}
-
-impl fmt::Debug for Certificate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Certificate({}, until {})", self.identity, self.not_after)
-    }
 }
 
 impl Certificate {

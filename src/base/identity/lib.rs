@@ -40,7 +40,6 @@ use swarm_domain::{ClusterId, NodeId, Timestamp};
 /// The cluster, node ID and role that a node certificate identifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeIdentity {
-    /// The ID of the cluster that the certificate belongs to.
     pub cluster: ClusterId,
     /// The ID of the node that the certificate identifies.
     pub node: NodeId,
@@ -87,14 +86,7 @@ pub enum IdentityError {
          is valid from {}); if they refuse (`certificate not renewed` in the daemon's log), {REPLACE_NODE}",
         until.brief(), now.brief(), from.brief()
     )]
-    Expired {
-        /// The start of the certificate's validity.
-        from: Timestamp,
-        /// The end of the certificate's validity.
-        until: Timestamp,
-        /// The time by this machine's clock.
-        now: Timestamp,
-    },
+    Expired { from: Timestamp, until: Timestamp, now: Timestamp },
     /// The certificate is not valid yet, by the clock of this machine.
     #[error(
         "the certificate of this node is not valid before {}, and the clock of this machine \
@@ -103,14 +95,7 @@ pub enum IdentityError {
          until {}) was signed by a clock that ran ahead: {REPLACE_NODE}",
         from.brief(), now.brief(), until.brief()
     )]
-    NotYetValid {
-        /// The start of the certificate's validity.
-        from: Timestamp,
-        /// The end of the certificate's validity.
-        until: Timestamp,
-        /// The time by this machine's clock.
-        now: Timestamp,
-    },
+    NotYetValid { from: Timestamp, until: Timestamp, now: Timestamp },
     /// A new certificate is unusable because the clocks of the manager and of this machine differ.
     #[error(
         "a certificate that the manager signs now is valid from {} to {}, which is of no use to \
@@ -118,22 +103,13 @@ pub enum IdentityError {
          that is wrong",
         from.brief(), until.brief(), now.brief()
     )]
-    ClockSkew {
-        /// The start of the certificate's validity.
-        from: Timestamp,
-        /// The end of the certificate's validity.
-        until: Timestamp,
-        /// The time by this machine's clock.
-        now: Timestamp,
-    },
+    ClockSkew { from: Timestamp, until: Timestamp, now: Timestamp },
     /// The node's certificate files cannot be read or written.
     #[error("the node's certificate in {path} cannot be {action}: {reason}")]
     Files {
-        /// The path of the certificate file that could not be read or written.
         path: String,
         /// The failed file operation, as the word for the error message: `read` or `written`.
         action: &'static str,
-        /// The operating system's error message.
         reason: String,
     },
 }

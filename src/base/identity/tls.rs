@@ -6,7 +6,6 @@
 //! optional at this level so that a node without one can enrol; `transport` checks them for each
 //! RPC.
 
-use std::fmt;
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
@@ -44,9 +43,9 @@ pub fn manager_name() -> Result<ServerName<'static>, IdentityError> {
 }
 
 /// A node's certificate and trusted roots, with the TLS client and server configurations that are built from them.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Identity({certificate:?})")]
 pub struct Identity {
-    /// The node's certificate.
     pub certificate: Certificate,
     /// The roots that the node trusts, PEM.
     pub root_pem: String,
@@ -57,12 +56,6 @@ pub struct Identity {
     /// The certificates and the private key, as [`Credentials::from_file`] reads them.
     pub pem: Sensitive,
     verifier: Arc<dyn ClientCertVerifier>,
-}
-
-impl fmt::Debug for Identity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Identity({:?})", self.certificate)
-    }
 }
 
 impl Identity {
@@ -110,7 +103,6 @@ impl Identity {
         Self::roots_of(&self.root_pem).unwrap_or_default()
     }
 
-    /// The root certificates of a PEM text, DER.
     pub fn roots_of(pem: &str) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
         super::certificate::certificates(pem)
     }
@@ -160,16 +152,11 @@ impl TlsIdentityHandle {
 }
 
 /// The TLS client configuration of a node that has no certificate yet.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("BootstrapTls")]
 pub struct BootstrapClientTlsConfig {
     /// The TLS configuration for outgoing connections of a node that has no certificate yet.
     pub client: ClientTls,
-}
-
-impl fmt::Debug for BootstrapClientTlsConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("BootstrapTls")
-    }
 }
 
 /// A configuration that trusts a root certificate and sends no client certificate.

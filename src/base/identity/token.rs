@@ -58,12 +58,7 @@ pub enum TokenError {
          `swarm join-token worker` or `swarm join-token manager`), or something between here and \
          the manager is not what it claims to be"
     )]
-    OtherCluster {
-        /// The root certificate digest that the join token contains.
-        expected: String,
-        /// The digest of the root certificate that the cluster actually has.
-        actual: String,
-    },
+    OtherCluster { expected: String, actual: String },
     /// The token is of this cluster, but neither its current worker token nor its current manager
     /// token.
     #[error(

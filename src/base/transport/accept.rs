@@ -7,7 +7,6 @@
 
 mod connection;
 
-use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -97,7 +96,8 @@ impl Default for ConnectionLimits {
 }
 
 /// The identity, services and limits with which the cluster management port is served.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ServerConfig({limits:?})")]
 pub struct ServerConfig {
     /// The identity of this node.
     pub identity: TlsIdentityHandle,
@@ -109,12 +109,6 @@ pub struct ServerConfig {
     pub env: Env,
     /// The limits for peers.
     pub limits: ConnectionLimits,
-}
-
-impl fmt::Debug for ServerConfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServerConfig").field("limits", &self.limits).finish_non_exhaustive()
-    }
 }
 
 /// Serves gRPC on the cluster management port until the future is dropped, which closes the port and all connections. TLS

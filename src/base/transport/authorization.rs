@@ -28,7 +28,6 @@ pub struct PeerIdentity {
 /// A peer with a certificate that the cluster's root has signed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuthenticatedPeer {
-    /// The identity in the certificate.
     pub identity: NodeIdentity,
     /// The time at which the peer's certificate expires, on the monotonic clock. The wall clock is consulted only during
     /// the TLS handshake, so that a later change of the wall clock cannot cut this node off from the whole swarm.

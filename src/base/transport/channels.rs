@@ -4,7 +4,6 @@
 pub(crate) mod dial;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -52,7 +51,8 @@ pub enum ConnectionState {
 }
 
 /// The pool of gRPC channels to managers. Clones share the same pool.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ManagerChannelPool")]
 pub struct ManagerChannelPool {
     pool: Arc<ChannelPoolState>,
 }
@@ -101,12 +101,6 @@ pub(super) type AddressOverrides = Arc<Mutex<BTreeMap<SocketAddr, SocketAddr>>>;
 struct PooledChannel {
     dialer: Arc<Dialer>,
     channel: Option<(Arc<Identity>, Channel)>,
-}
-
-impl fmt::Debug for ManagerChannelPool {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Channels").finish_non_exhaustive()
-    }
 }
 
 impl ManagerChannelPool {

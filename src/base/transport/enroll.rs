@@ -83,12 +83,7 @@ pub enum EnrollError {
     NoAddress,
     /// An address is malformed or cannot be resolved.
     #[error("{text:?} is not an address of a manager, such as 10.0.0.1:{DEFAULT_PORT}: {reason}")]
-    Address {
-        /// The manager address, as the user typed it, that could not be parsed or resolved.
-        text: String,
-        /// Why the text is not a usable address.
-        reason: String,
-    },
+    Address { text: String, reason: String },
     /// No manager answered.
     #[error(
         "could not reach a manager at {}; check the address and that port {}/tcp is open between the machines",
@@ -99,30 +94,14 @@ pub enum EnrollError {
     /// The join failed: managers responded, but none of them was able to admit this node.
     #[error("could not join: {}", attempts(.0))]
     Unable(Vec<(SocketAddr, String)>),
-    /// A manager refused this node.
     #[error("the manager at {addr} refused: {reason}")]
-    Refused {
-        /// The address of the manager that refused the join request.
-        addr: SocketAddr,
-        /// The reason that the manager gave for refusing the join request.
-        reason: String,
-    },
+    Refused { addr: SocketAddr, reason: String },
     /// The certificate that a manager sent does not match the request.
     #[error("the manager at {addr} sent a certificate that is not this node's: {reason}")]
-    Certificate {
-        /// The address of the manager that sent a certificate that does not match the request.
-        addr: SocketAddr,
-        /// The reason why the certificate that the manager issued does not match this node's request.
-        reason: String,
-    },
+    Certificate { addr: SocketAddr, reason: String },
     /// The certificate that a manager sent is not valid at this machine's time.
     #[error("the manager at {addr} accepted this node, but {error}; then join again")]
-    ClockSkew {
-        /// The address of the manager that issued this node a certificate that is not valid at this machine's time.
-        addr: SocketAddr,
-        /// The certificate validity error, which describes how the two clocks differ.
-        error: IdentityError,
-    },
+    ClockSkew { addr: SocketAddr, error: IdentityError },
     /// This machine cannot generate a key.
     #[error(transparent)]
     Identity(#[from] IdentityError),

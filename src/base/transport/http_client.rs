@@ -3,7 +3,6 @@
 //! Trusts the root certificates of the machine's distribution, or a given bundle. Speaks TLS 1.2 and 1.3. This is the only
 //! client that uses the forward proxy; connections within the cluster and probes are always direct.
 
-use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -60,18 +59,14 @@ impl TrustedRoots<'_> {
 type ConnectionDriver = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The response of an external HTTP server, with a streaming body.
+#[derive(derive_more::Debug)]
+#[debug("HttpResponse({status:?})")]
 pub struct HttpResponse {
     pub status: StatusCode,
     pub headers: http::HeaderMap,
     body: Incoming,
     /// The future that drives the connection; `None` once the connection has ended.
     connection: Option<ConnectionDriver>,
-}
-
-impl fmt::Debug for HttpResponse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HttpResponse").field("status", &self.status).finish_non_exhaustive()
-    }
 }
 
 impl HttpResponse {

@@ -53,30 +53,15 @@ pub trait ManagerLink: Send + Sync + Debug {
 pub enum LinkError {
     /// The connection failed. Another manager may be reachable.
     #[error("could not reach the manager at {addr}: {reason}")]
-    Unreachable {
-        /// The address of the manager that could not be reached.
-        addr: SocketAddr,
-        /// The reason why the connection to the manager failed, worded for users.
-        reason: String,
-    },
+    Unreachable { addr: SocketAddr, reason: String },
     /// The manager ended the agent's session, because the manager is stopping or has lost contact with the Raft leader,
     /// or because this node has opened another session. Another manager may accept a new session.
     #[error("the manager at {addr} closed the session: {reason}")]
-    Closed {
-        /// The address of the manager that ended the agent's session.
-        addr: SocketAddr,
-        /// The reason that the manager gave for ending the agent's session.
-        reason: String,
-    },
+    Closed { addr: SocketAddr, reason: String },
     /// This node's certificate does not permit a session (expired, or of another cluster). Only a
     /// renewal helps.
     #[error("the manager at {addr} refused this node: {reason}")]
-    Refused {
-        /// The address of the manager that refused the agent's session.
-        addr: SocketAddr,
-        /// The reason that the manager gave for refusing the agent's session.
-        reason: String,
-    },
+    Refused { addr: SocketAddr, reason: String },
     /// This node is not in the cluster, or no longer. The manager's state is current, so every manager would respond the
     /// same.
     #[error("{NODE_REMOVED}")]

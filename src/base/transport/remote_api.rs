@@ -30,20 +30,15 @@ const MAX_PENDING_HANDSHAKES: (usize, usize) = (256, 64);
 const MAX_OPEN_CONNECTIONS: (usize, usize) = (512, 256);
 
 /// A remote API client's connection after its handshake. Reads and writes fail once it is closed.
+#[derive(derive_more::Debug)]
+#[debug("ClientStream({addr})")]
 pub struct RemoteApiConnection {
     tls: TlsStream<TcpStream>,
-    /// The client's address.
     pub addr: SocketAddr,
     /// The certificate that the client presented, in DER format.
     pub certificate: Option<Vec<u8>>,
     slot: ConnectionSlot<IpAddr>,
     lost: Pin<Box<WaitForCancellationFutureOwned>>,
-}
-
-impl std::fmt::Debug for RemoteApiConnection {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "ClientStream({})", self.addr)
-    }
 }
 
 impl RemoteApiConnection {

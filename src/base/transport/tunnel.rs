@@ -3,7 +3,6 @@
 //! Each direction has its own flow control, so a slow reader slows the writer. Each direction ends with a final frame, so
 //! a reader can distinguish a clean end from a broken connection.
 
-use std::fmt;
 use std::pin::Pin;
 
 use bytes::{Bytes, BytesMut};
@@ -63,13 +62,9 @@ pub struct Tunnel {
 pub struct TunnelSender(mpsc::Sender<LineFrame>);
 
 /// The receiving half of a tunnel.
+#[derive(derive_more::Debug)]
+#[debug("TunnelReceiver")]
 pub struct TunnelReceiver(TunnelFrames);
-
-impl fmt::Debug for TunnelReceiver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TunnelReceiver").finish_non_exhaustive()
-    }
-}
 
 impl TunnelSender {
     /// Sends a message; waits while the other side is slow.

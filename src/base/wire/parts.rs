@@ -10,7 +10,6 @@ use swarm_domain::{Meta, Position, Revision, Timestamp};
 
 use super::{DecodeError, types};
 
-/// The error for a field of a message.
 pub fn invalid_field(field: &'static str, reason: impl Into<String>) -> DecodeError {
     DecodeError { field, reason: reason.into() }
 }

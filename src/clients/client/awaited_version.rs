@@ -59,7 +59,6 @@ impl AwaitedVersion {
         Self { change, stored: response.spec.clone(), ..Self::unchanged(before) }
     }
 
-    /// The version that a service has now.
     pub fn unchanged(service: &ApiService) -> Self {
         Self {
             id: service.id.clone(),

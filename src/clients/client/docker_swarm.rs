@@ -108,17 +108,12 @@ struct ContainerSpec {
     pull_options: Option<PullOptions>,
 }
 
-#[derive(Message)]
+#[derive(Message, derive_more::Debug)]
 #[prost(skip_debug)]
+#[debug("PullOptions")]
 struct PullOptions {
     #[prost(string, tag = "64")]
     registry_auth: String,
-}
-
-impl std::fmt::Debug for PullOptions {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PullOptions").finish_non_exhaustive()
-    }
 }
 
 /// Returns the registry credentials of Docker Swarm's services by service ID, as values of `X-Registry-Auth`. The Engine API

@@ -169,7 +169,6 @@ pub fn describe_failure(
     }
 }
 
-/// Waits until a service has converged in a version.
 pub async fn wait_until_converged(
     client: &Client,
     mut version: AwaitedVersion,

@@ -78,7 +78,6 @@ pub struct Client {
 pub struct ApiError {
     /// The HTTP status of the response.
     pub status: u16,
-    /// The message of the response.
     pub message: String,
     /// The kind of the error.
     pub code: ErrorCode,

@@ -27,7 +27,6 @@ pub struct ObjectVersion {
 /// The response to a request that creates an object.
 #[derive(Clone, Debug, Deserialize)]
 pub struct CreateResponse {
-    /// The ID of the new object.
     #[serde(rename = "ID")]
     pub id: String,
     /// Warnings about settings that have no effect.

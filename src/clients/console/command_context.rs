@@ -77,6 +77,8 @@ impl Observer for OutputStreams {
 }
 
 /// Standard output and standard error.
+#[derive(derive_more::Debug)]
+#[debug("OutputStreams({screen:?})")]
 pub struct OutputStreams {
     stdout: Box<dyn Write + Send>,
     stderr: Box<dyn Write + Send>,
@@ -86,12 +88,6 @@ pub struct OutputStreams {
     /// The start and the display of the transfer whose progress is being shown on standard error.
     transfer: Option<(MonotonicInstant, TransferProgressDisplay)>,
     reader: MessageReader,
-}
-
-impl Debug for OutputStreams {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OutputStreams").field("screen", &self.screen).finish_non_exhaustive()
-    }
 }
 
 impl OutputStreams {

@@ -98,7 +98,6 @@ fn report(findings: PortCheckFindings, out: &mut OutputStreams) -> std::io::Resu
 }
 
 impl NodeAddRequest {
-    /// Adds the hosts to the cluster.
     pub async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         let existing = ExistingCluster::read(&ctx.client).await?;
         let mut addition = self.plan(existing, &mut ctx.out).await?;

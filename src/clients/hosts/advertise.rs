@@ -35,7 +35,6 @@ pub struct AddressRequest<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ManagerRoute {
     pub(crate) manager: IpAddr,
-    /// The host's source address on that route.
     pub(crate) source: Option<IpAddr>,
 }
 

@@ -22,7 +22,6 @@ const OUTPUT_MARKER: &str = "swarm-output-begins";
 const CALL_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// The exit status with which `ssh` reports its own errors.
 const SSH_ERROR_STATUS: i32 = 255;
-/// The timeout for connecting to a host, in seconds.
 const CONNECT_TIMEOUT_SECONDS: u32 = 15;
 /// How long a function whose output is a stream may take to start.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);

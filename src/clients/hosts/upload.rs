@@ -19,7 +19,6 @@ use super::{MAX_CONCURRENT_HOSTS, POLL_INTERVAL, refuse_obstacles};
 /// The size of the pieces in which the program is read and sent.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// The upload of a program to one host.
 #[derive(Clone, Copy)]
 pub(crate) struct ProgramUpload<'a> {
     pub(crate) host: &'a SurveyedHost,

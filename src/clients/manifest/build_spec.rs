@@ -26,7 +26,6 @@ pub struct BuildSpec {
     pub additional_contexts: BTreeMap<String, BuildContext>,
     /// The platforms to build for; empty for those of the nodes.
     pub platforms: Vec<ImagePlatform>,
-    /// The labels of the image.
     pub labels: BTreeMap<String, String>,
     /// The network of the `RUN` instructions, such as `host`.
     pub network: Option<String>,
@@ -81,15 +80,10 @@ pub enum DockerfileSource {
 }
 
 /// A secret that a build can read, and that does not end up in the image.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("BuildSecret({file:?})")]
 pub struct BuildSecret {
     pub data: Vec<u8>,
     /// The file that the content was read from, if any.
     pub file: Option<PathBuf>,
-}
-
-impl fmt::Debug for BuildSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BuildSecret").field("file", &self.file).finish_non_exhaustive()
-    }
 }

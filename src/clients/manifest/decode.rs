@@ -10,7 +10,6 @@ pub(crate) fn file(read: io::Result<Vec<u8>>, display_name: &str) -> Result<Stri
     text(&bytes).map_err(|message| format!("{display_name}: {message}"))
 }
 
-/// Decodes a file to text.
 pub(crate) fn text(bytes: &[u8]) -> Result<String, String> {
     if bytes.len() > MAX_FILE_SIZE {
         return Err(format!("larger than {} MiB, the limit for a stack file", MAX_FILE_SIZE >> 20));

@@ -62,7 +62,6 @@ pub enum StackFormat {
     Api,
     /// Compose files.
     Compose,
-    /// Kubernetes manifests.
     Kubernetes,
 }
 

@@ -28,7 +28,7 @@ pub mod without_folder;
 mod yaml;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{self, Debug};
+use std::fmt::Debug;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -71,7 +71,8 @@ pub const NAMESPACE: &str = "com.docker.stack.namespace";
 pub const IMAGE: &str = "com.docker.stack.image";
 
 /// Access to the client's files, environment variables and working directory.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("ClientEnvironment({dir:?})")]
 pub struct ClientEnvironment<'a> {
     /// Reads a file up to a size limit; `-` is standard input.
     pub read: &'a dyn Fn(&Path, usize) -> io::Result<Vec<u8>>,
@@ -79,12 +80,6 @@ pub struct ClientEnvironment<'a> {
     pub variable: VariableLookup<'a>,
     /// The working directory of the command.
     pub dir: &'a Path,
-}
-
-impl Debug for ClientEnvironment<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientEnvironment").field("dir", &self.dir).finish_non_exhaustive()
-    }
 }
 
 /// The options for loading a stack: its files, env files and active profiles.
@@ -108,7 +103,6 @@ pub struct StackLoadOptions {
 pub enum Project {
     /// Compose files merged into one, with variables replaced, and the variables for the keys that only name one.
     Compose(YamlNode, ProjectVariables),
-    /// The objects of Kubernetes manifests.
     Kubernetes(Vec<YamlNode>),
 }
 

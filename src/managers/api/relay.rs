@@ -46,18 +46,14 @@ pub type DaemonConnector =
     Box<dyn Fn() -> BoxFuture<'static, io::Result<UnixStream>> + Send + Sync>;
 
 /// The proxy for one client's connection.
+#[derive(derive_more::Debug)]
+#[debug("RelayProxy({socket:?})")]
 pub struct RelayProxy {
     /// The path of the socket to which the client has connected.
     pub socket: PathBuf,
     pub connect: DaemonConnector,
     pub clock: Arc<dyn Clock>,
     pub scope: AsyncTaskScope,
-}
-
-impl std::fmt::Debug for RelayProxy {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RelayProxy").field("socket", &self.socket).finish_non_exhaustive()
-    }
 }
 
 /// Why an attempt has no response.

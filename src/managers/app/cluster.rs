@@ -136,7 +136,6 @@ fn check_name(spec: &ClusterSpec) -> Result<(), Error> {
     Err(Error::invalid("swarm spec must be named \"default\""))
 }
 
-/// Joins this node to a cluster.
 pub async fn join(app: &App, request: JoinRequest) -> Result<(), Error> {
     if request.remote_addrs.is_empty() {
         return Err(Error::invalid("at least 1 RemoteAddr is required to join"));

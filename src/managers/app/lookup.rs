@@ -139,7 +139,6 @@ fn named_task<'a>(state: &'a State, text: &str) -> Option<&'a Arc<Task>> {
     named.max_by_key(|task| (task.node.is_some(), task.meta.created_at, task.id))
 }
 
-/// Finds a secret.
 pub fn secret<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Secret>, Error> {
     find(
         "secret",
@@ -150,7 +149,6 @@ pub fn secret<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Secret>, Error
     )
 }
 
-/// Finds a config.
 pub fn config<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Config>, Error> {
     find(
         "config",

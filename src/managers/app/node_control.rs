@@ -305,12 +305,7 @@ pub enum NodeControlError {
     #[error(
         "You are attempting to leave the swarm on a node that is participating as a manager. Removing this node leaves {left} managers out of {of}. Without a Raft quorum your swarm will be inaccessible. Bring the other managers back, then demote this node first with `swarm node demote`. Use `--force` to suppress this message."
     )]
-    QuorumLoss {
-        /// The number of reachable managers that would remain if this manager left the cluster.
-        left: usize,
-        /// The number of managers that the cluster has before this manager leaves.
-        of: usize,
-    },
+    QuorumLoss { left: usize, of: usize },
     /// A manager that is still the Raft leader or a voter must be demoted before it leaves, unless it leaves with
     /// `--force`.
     #[error(
@@ -331,7 +326,6 @@ pub enum NodeControlError {
     /// The text is no unlock key at all.
     #[error("{invalid}; {0}", invalid = Self::InvalidKey)]
     MalformedKey(swarm_domain::cluster::unlock::InvalidUnlockKey),
-    /// A value in the request is invalid.
     #[error("{0}")]
     Invalid(String),
     /// The request is not permitted.

@@ -46,7 +46,8 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_REPLY_BYTES: usize = 2 << 20;
 
 /// The audit log of this manager. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("AuditLog({files:?})")]
 pub struct AuditLog {
     env: Env,
     store: Store,
@@ -55,12 +56,6 @@ pub struct AuditLog {
     scope: AsyncTaskScope,
     files: Option<AuditFiles>,
     backlog: watch::Sender<AuditBacklog>,
-}
-
-impl std::fmt::Debug for AuditLog {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("AuditLog").field("files", &self.files).finish_non_exhaustive()
-    }
 }
 
 /// The result of verifying a manager's copy of the audit log.

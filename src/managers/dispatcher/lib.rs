@@ -124,7 +124,8 @@ pub struct Dispatcher {
     shared: Arc<SessionContext>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("DispatcherSettings({node:?})")]
 pub struct DispatcherSettings {
     /// The manager's own node.
     pub node: NodeId,
@@ -136,12 +137,6 @@ pub struct DispatcherSettings {
     /// The directory and key for this manager's audit log files. With `None`, no files are written, and only the newest
     /// records, which the cluster state holds, are available.
     pub audit: Option<AuditStorage>,
-}
-
-impl std::fmt::Debug for DispatcherSettings {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Settings").field("node", &self.node).finish_non_exhaustive()
-    }
 }
 
 pub fn start(
@@ -190,7 +185,6 @@ pub fn start(
 }
 
 impl Dispatcher {
-    /// The tunnels to the agents of all nodes.
     pub fn tunnels(&self) -> NodeTunnels {
         self.shared.tunnels.clone()
     }

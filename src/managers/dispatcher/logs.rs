@@ -52,7 +52,6 @@ const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The tasks and log lines that a reader requests.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TaskLogSelection {
-    /// The tasks whose logs are requested.
     pub tasks: Vec<TaskId>,
     /// The options of the log request: start time, number of lines, and streams (stdout, stderr).
     pub options: LogOptions,
@@ -94,7 +93,8 @@ impl LogReader {
 }
 
 /// Routes the logs of tasks on any node to the readers on this manager. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("LogBroker({readers:?})")]
 pub struct LogBroker {
     env: Env,
     store: Store,
@@ -105,12 +105,6 @@ pub struct LogBroker {
     /// The active log subscriptions. This lock, like the lock of the connected agents in `NodeTunnels`, is held only for
     /// map operations.
     readers: Arc<Mutex<LogReaders>>,
-}
-
-impl std::fmt::Debug for LogBroker {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LogBroker").field("readers", &self.readers).finish_non_exhaustive()
-    }
 }
 
 impl LogBroker {

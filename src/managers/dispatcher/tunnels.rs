@@ -86,7 +86,8 @@ struct TunnelRegistry {
 }
 
 /// Opens tunnels from this manager to any node. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("NodeTunnels({registry:?})")]
 pub struct NodeTunnels {
     node: NodeId,
     pub(super) env: Env,
@@ -98,12 +99,6 @@ pub struct NodeTunnels {
     registry: Arc<Mutex<TunnelRegistry>>,
     /// The handler for API connections that nodes forward to this manager, once the daemon has set it.
     api: Arc<OnceLock<Box<ApiConnectionHandler>>>,
-}
-
-impl std::fmt::Debug for NodeTunnels {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("NodeTunnels").field("registry", &self.registry).finish_non_exhaustive()
-    }
 }
 
 /// The addresses of a task at which port forwarding looks for a listener.

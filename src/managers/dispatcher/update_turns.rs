@@ -67,7 +67,6 @@ impl UpdateQueue {
         UpdateTurns { queue: self.clone(), key, waiter }
     }
 
-    /// Queues all sessions, and returns their number.
     pub(super) fn push_all(&self) -> usize {
         let mut state = self.state();
         let QueueState { sessions, waiting, .. } = &mut *state;

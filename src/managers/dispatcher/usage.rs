@@ -44,7 +44,8 @@ type UsageReportSender = mpsc::Sender<(NodeId, UsageReport)>;
 type PendingUsageQueries = BTreeMap<u64, UsageReportSender>;
 
 /// Queries the resource usage of all nodes and tasks, through any manager. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ClusterUsageCollector({pending_queries:?})")]
 pub struct ClusterUsageCollector {
     env: Env,
     store: Store,
@@ -52,14 +53,6 @@ pub struct ClusterUsageCollector {
     tunnels: NodeTunnels,
     /// The usage queries that wait for responses from agents, by ID. The lock is held for map operations only.
     pending_queries: Arc<Mutex<PendingUsageQueries>>,
-}
-
-impl std::fmt::Debug for ClusterUsageCollector {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("UsageBroker")
-            .field("pending_queries", &self.pending_queries)
-            .finish_non_exhaustive()
-    }
 }
 
 impl ClusterUsageCollector {

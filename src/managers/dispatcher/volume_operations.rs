@@ -24,19 +24,14 @@ const MAX_ENDED_PER_VOLUME: usize = 10;
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The running and recent operations on volumes. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("VolumeOperationRegistry")]
 pub struct VolumeOperationRegistry {
     env: Env,
     dial: DialManager,
     tunnels: NodeTunnels,
     /// This manager's records, in the order of their last change.
     records: Arc<Mutex<Vec<VolumeOperationRecord>>>,
-}
-
-impl std::fmt::Debug for VolumeOperationRegistry {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("VolumeOperationRegistry").finish_non_exhaustive()
-    }
 }
 
 impl VolumeOperationRegistry {

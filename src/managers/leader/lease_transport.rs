@@ -46,16 +46,12 @@ pub trait LeaseTransport: Send + Sync + std::fmt::Debug {
 }
 
 /// Sends batches of lease renewals over the gRPC stream `Leases.Keep`, to one leader at a time.
+#[derive(derive_more::Debug)]
+#[debug("GrpcLeaseTransport")]
 pub struct GrpcLeaseTransport {
     dial: DialManager,
     /// The gRPC stream to the leader that received the last batch of lease renewals; `None` while a batch is in flight.
     requests: Mutex<Option<RequestStream<LeaseRenewalRpcs>>>,
-}
-
-impl std::fmt::Debug for GrpcLeaseTransport {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("GrpcLeaseTransport")
-    }
 }
 
 impl GrpcLeaseTransport {

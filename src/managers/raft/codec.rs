@@ -52,18 +52,10 @@ pub(super) enum CodecError {
         "version 0.{found} is not known to this program, which reads up to 0.{NEWEST_FORMAT}: a newer \
          release wrote it; upgrade this manager"
     )]
-    Format {
-        /// The data format version that was found.
-        found: u8,
-    },
+    Format { found: u8 },
     /// The bytes are truncated or damaged.
     #[error("{what} cannot be decoded: {reason}")]
-    Damaged {
-        /// The kind of Raft data that could not be decoded, for the error message.
-        what: &'static str,
-        /// A description of the error.
-        reason: String,
-    },
+    Damaged { what: &'static str, reason: String },
 }
 
 /// The id of a log entry: term, leader and index.

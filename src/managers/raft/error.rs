@@ -17,12 +17,7 @@ pub enum Error {
          it any more. To replace it, {REPLACE_NODE}",
         dir.display()
     )]
-    Corrupt {
-        /// The directory of the raft data.
-        dir: PathBuf,
-        /// A description of how the Raft data on disk is damaged.
-        what: String,
-    },
+    Corrupt { dir: PathBuf, what: String },
     /// The Raft data on disk was written by a newer release, so this release cannot read it. The data is not damaged.
     #[error(
         "the raft data in {} was written by a newer release: {what}. Nothing is lost: install \
@@ -30,12 +25,7 @@ pub enum Error {
          Without that release, {REPLACE_NODE}",
         dir.display()
     )]
-    Newer {
-        /// The directory of the raft data.
-        dir: PathBuf,
-        /// A description of the part of the Raft data that a newer release wrote and this release cannot read.
-        what: String,
-    },
+    Newer { dir: PathBuf, what: String },
     /// The Raft data on disk was encrypted with a different key than the one given.
     #[error(
         "the raft data cannot be read with this key; restore the key file that belongs to it, or \
@@ -47,22 +37,12 @@ pub enum Error {
         "the raft data belongs to member {found}, not {expected}; restore the state directory \
          as a whole, or {REPLACE_NODE}"
     )]
-    WrongMember {
-        /// The raft id of this member.
-        expected: u64,
-        /// The Raft ID of the member that the data on disk belongs to.
-        found: u64,
-    },
-    /// Another process holds the lock on the Raft data directory.
+    WrongMember { expected: u64, found: u64 },
     #[error("the raft data in {} is in use by another process: is a daemon running already?", dir.display())]
-    Locked {
-        /// The directory of the raft data.
-        dir: PathBuf,
-    },
+    Locked { dir: PathBuf },
     /// The file system reported an error.
     #[error("could not open {what}: {source}")]
     Io {
-        /// A description of the Raft file or directory that could not be opened.
         what: String,
         /// The error of the file system.
         #[source]

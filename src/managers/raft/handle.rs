@@ -37,7 +37,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The settings that a Raft member starts with.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("RaftSettings({dir:?}, {raft_id:?}, {addr:?})")]
 pub struct RaftSettings {
     /// The directory of the member's log and snapshots; created if it does not exist.
     pub dir: PathBuf,
@@ -106,22 +107,14 @@ pub struct RaftMemberHealth {
     pub unfit_reasons: BTreeSet<LeaderIneligibilityReason>,
 }
 
-impl std::fmt::Debug for RaftSettings {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Settings")
-            .field("dir", &self.dir)
-            .field("raft_id", &self.raft_id)
-            .field("addr", &self.addr)
-            .finish_non_exhaustive()
-    }
-}
-
 /// A handle to a running Raft member. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct RaftMemberHandle {
     member: Arc<LocalMember>,
 }
 
+#[derive(derive_more::Debug)]
+#[debug("LocalMember({settings:?})")]
 struct LocalMember {
     settings: RaftSettings,
     env: Env,
@@ -134,12 +127,6 @@ struct LocalMember {
     /// has stopped.
     log: Mutex<Option<(RaftLog, oneshot::Receiver<()>)>>,
     stalls: Arc<StallMonitor>,
-}
-
-impl std::fmt::Debug for LocalMember {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LocalMember").field("settings", &self.settings).finish_non_exhaustive()
-    }
 }
 
 impl RaftMemberHandle {

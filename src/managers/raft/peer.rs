@@ -59,12 +59,7 @@ pub struct RaftPeer {
 pub enum PeerError {
     /// No connection could be made, so the request was not sent.
     #[error("could not reach the manager at {addr}: {reason}")]
-    Unreachable {
-        /// The address of the Raft member that could not be reached.
-        addr: SocketAddr,
-        /// A description of the connection error.
-        reason: String,
-    },
+    Unreachable { addr: SocketAddr, reason: String },
     /// The member refused the request, because it is not the leader or not the addressed member. The request was not
     /// carried out.
     #[error("{0}")]

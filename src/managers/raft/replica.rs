@@ -1,7 +1,6 @@
 //! The replica behind the store in production: this manager's state machine and its calls to the
 //! leader.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +38,8 @@ pub(super) const READ_QUEUE_CAPACITY: usize = 4_096;
 pub(super) type ReadWaiter = oneshot::Sender<Result<u64, ReadError>>;
 
 /// This manager's replica of the state, which forwards proposals and reads to the leader.
+#[derive(derive_more::Debug)]
+#[debug("Local(raft id {me})")]
 pub(super) struct LocalReplica {
     pub(super) me: RaftId,
     pub(super) env: Env,
@@ -49,12 +50,6 @@ pub(super) struct LocalReplica {
     pub(super) proposals: mpsc::Sender<Proposal>,
     pub(super) forwarded: mpsc::Sender<ForwardedProposal>,
     pub(super) reads: mpsc::Sender<ReadWaiter>,
-}
-
-impl fmt::Debug for LocalReplica {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Local(raft id {})", self.me)
-    }
 }
 
 /// The instant at which a request times out.

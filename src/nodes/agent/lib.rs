@@ -125,9 +125,7 @@ pub struct AgentSettings {
 pub struct AgentDependencies {
     /// Access to the host's clock, disk, random numbers and machine information, which tests can simulate.
     pub env: Env,
-    /// The container engine.
     pub runtime: Arc<dyn Runtime>,
-    /// Connections to the managers.
     pub link: Arc<dyn ManagerLink>,
     /// The driver that sets up the overlay network between nodes.
     pub overlay: Arc<dyn OverlayDriver>,
@@ -142,12 +140,7 @@ pub enum Error {
     Journal(#[from] JournalError),
     /// A directory cannot be created.
     #[error("cannot create the directory {path}: {reason}")]
-    Directory {
-        /// Path of the directory that cannot be created.
-        path: PathBuf,
-        /// Text of the I/O error.
-        reason: String,
-    },
+    Directory { path: PathBuf, reason: String },
 }
 
 /// Handle of a running agent. Cloning is cheap; the agent ends with the scope in which it was started.

@@ -54,7 +54,6 @@ pub(super) struct NetworkReconciler {
 /// The cluster's networks by ID, each with the settings for creating the corresponding network in the local Docker
 /// Engine.
 type NetworkPlans = BTreeMap<NetworkId, (Arc<Network>, DesiredBridgeNetwork)>;
-/// Networks that the engine is known to have.
 type ExistingEngineNetworks = BTreeMap<NetworkId, DesiredBridgeNetwork>;
 /// Networks that the engine refuses to create.
 type UnusableNetworks = BTreeMap<NetworkId, UnusableNetwork>;

@@ -44,7 +44,6 @@ pub(super) enum PeerLiveness {
     Gone,
 }
 
-/// The targets whose liveness is known.
 pub(super) type ProbeResults = BTreeMap<ProbeTarget, PeerLiveness>;
 
 /// How likely a task is to serve a new connection, from most to least.

@@ -60,7 +60,6 @@ pub enum Error {
     /// The DNS server cannot bind its port.
     #[error("cannot serve DNS on port {port}: is another program listening there?")]
     Bind {
-        /// The port that the DNS server tried to bind.
         port: u16,
         /// The error of the operating system.
         #[source]

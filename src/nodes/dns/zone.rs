@@ -99,7 +99,6 @@ pub(super) struct ClientVisibleNetworks<'a> {
     pub(super) is_internal_only: bool,
 }
 
-/// The result of a reverse look-up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ReverseLookup {
     /// The reverse lookup found this name: that of a task or service, in lower case, with its network's name.

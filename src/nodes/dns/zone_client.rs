@@ -31,7 +31,6 @@ const MAX_NAME_SERVERS: usize = 16;
 pub struct TxtRecord {
     /// The record's name, without a trailing dot.
     pub name: String,
-    /// The record's text.
     pub value: String,
 }
 
@@ -169,7 +168,6 @@ impl PublicZoneClient {
         propagation
     }
 
-    /// The zone that a name belongs to.
     async fn zone(&self, server: Option<SocketAddr>, name: &str) -> Result<Name, String> {
         let response = self.query(server, name, RecordType::SOA).await?;
         let records = response.answers.iter().chain(&response.authorities);

@@ -38,7 +38,6 @@ pub(super) struct DesiredOverlayNetwork {
     pub(super) subnet: (Ipv4Addr, u8),
     /// The network's IPv4 and IPv6 subnets, if it is a dual-stack network.
     pub(super) dual: Option<DualStackSubnets>,
-    /// This node's gateway address in the network.
     pub(super) gateway: Ipv4Addr,
     /// This node's tunnel address (`local`), the cluster's VXLAN port (`port`), and this node's address on its physical
     /// network (`outer`).
@@ -119,7 +118,6 @@ pub(super) struct DesiredNetworkState {
     is_ingress_node: bool,
     /// The addresses of each task of this node, with the VXLAN identifiers of their networks.
     pub(super) tasks: Arc<BTreeSet<Vec<(u32, Ipv4Addr)>>>,
-    /// The services on this node's networks.
     pub(super) services: Services,
     /// The number of tasks on other nodes.
     pub(super) neighbours: usize,
@@ -236,7 +234,6 @@ impl DesiredNetworkState {
         }
     }
 
-    /// Returns the desired state of one network on this node.
     fn segment(&self, network: NetworkId) -> Option<&DesiredOverlayNetwork> {
         self.segments.get(self.vnis.get(&network)?)
     }

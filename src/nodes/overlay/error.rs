@@ -29,35 +29,19 @@ pub enum Error {
     #[error(
         "the bridge {bridge} of network {network} does not exist: restart the container engine (`systemctl restart docker`)"
     )]
-    BridgeMissing {
-        /// The name of the Linux bridge that is missing.
-        bridge: String,
-        /// The name of the overlay network whose bridge is missing.
-        network: String,
-    },
+    BridgeMissing { bridge: String, network: String },
     #[error(
         "no interface of this node has its address {addr}: restore that address, or leave the \
          host exactly one other address, which the node then adopts automatically"
     )]
-    AddressMissing {
-        /// The node's address, which no interface has.
-        addr: IpAddr,
-    },
+    AddressMissing { addr: IpAddr },
     /// Another program uses the VXLAN network identifier.
     #[error(
         "another VXLAN interface uses VNI {vni}: is the engine's own swarm mode active? If so, \
          leave it: {LEAVE_DOCKER_SWARM}"
     )]
-    VniInUse {
-        /// The VXLAN network identifier.
-        vni: u32,
-    },
+    VniInUse { vni: u32 },
     /// The kernel refused an operation.
     #[error("cannot {act}: {reason}")]
-    Kernel {
-        /// A description of the network operation that the kernel refused.
-        act: String,
-        /// The kernel's error message.
-        reason: String,
-    },
+    Kernel { act: String, reason: String },
 }

@@ -30,7 +30,6 @@ const MAX_ATTEMPTS: usize = 3;
 /// The result of reconciling the rules.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct IptablesReport {
-    /// The number of changes.
     pub(super) changes: usize,
     /// Whether rules of the administrator may close published ports.
     pub(super) restricts_clients: bool,

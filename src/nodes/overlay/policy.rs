@@ -106,7 +106,6 @@ iifname @bridges oifname != @bridges ip6 saddr vmap @leaving6
 pub(super) struct NetworkPolicyInputs {
     /// The addresses of this node's tasks, with the names of their services.
     callers: BTreeMap<Ipv4Addr, String>,
-    /// An address of this node.
     own: Option<Ipv4Addr>,
     /// The addresses of all nodes.
     machines: BTreeSet<Ipv4Addr>,

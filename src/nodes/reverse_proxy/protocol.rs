@@ -89,7 +89,8 @@ pub(super) struct ServicePortBackends {
 }
 
 /// A TLS certificate chain with its private key.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("CertificatePem")]
 pub(super) struct CertificatePem {
     /// The leaf certificate followed by its intermediate certificates, in PEM format.
     pub chain: String,
@@ -149,7 +150,6 @@ pub(super) enum MetricsSubject {
 /// The request metrics of one route or caller, and of one responding service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct RouteMetricsReport {
-    /// What the requests were for.
     pub subject: MetricsSubject,
     /// The service whose tasks responded; empty if the proxy itself responded.
     pub service: String,
@@ -161,10 +161,4 @@ pub(super) struct RouteMetricsReport {
     pub total_us: u64,
     /// The body bytes received from clients and sent to clients.
     pub bytes: (u64, u64),
-}
-
-impl std::fmt::Debug for CertificatePem {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CertificatePem").finish_non_exhaustive()
-    }
 }

@@ -6,7 +6,6 @@ use swarm_domain::service::PortConfig;
 /// A container as the engine reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Container {
-    /// The engine's id of the container.
     pub id: String,
     /// The task that the container belongs to, by its label.
     pub task: TaskId,

@@ -12,7 +12,6 @@ use crate::DesiredBridgeNetwork;
 pub struct ContainerCreationInput {
     /// The task whose container is to be created. The task's ID makes creating the container idempotent.
     pub task: Arc<Task>,
-    /// The spec of the task's service.
     pub spec: Arc<ServiceSpec>,
     /// The node's attributes for templates and labels.
     pub node: NodeInfo,

@@ -77,7 +77,6 @@ const MAX_GRACE_PERIOD: Duration = Duration::from_secs(3600);
 /// The engine's socket and the node that uses the engine.
 #[derive(Clone, Debug)]
 pub struct DockerRuntimeSettings {
-    /// The path of the engine's socket.
     pub socket: PathBuf,
     /// The id of this node: containers of other nodes on the same engine are ignored.
     pub node: NodeId,

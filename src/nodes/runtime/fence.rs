@@ -3,7 +3,6 @@
 /// Whether a running container is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseState {
-    /// The container is paused.
     Paused,
     /// The container is not paused.
     Resumed,

@@ -73,7 +73,6 @@ pub struct DesiredBridgeNetwork {
     pub bridge: String,
     /// The subnet of the containers' addresses.
     pub subnet: Subnet,
-    /// The address of this node's gateway.
     pub gateway: Ipv4Addr,
     /// The network's IPv4 and IPv6 subnets, if it is a dual-stack network.
     pub dual: Option<DualStackSubnets>,

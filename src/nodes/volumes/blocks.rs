@@ -67,7 +67,6 @@ impl BlockHasher {
     }
 }
 
-/// The number of blocks of a file.
 pub(super) const fn block_count(size: u64) -> u64 {
     size.div_ceil(BLOCK_SIZE as u64)
 }

@@ -55,7 +55,6 @@ pub(super) fn inherit(root: &Path, incoming: VolumeLineage) -> Result<(), Volume
     update(root, |_| incoming).map_err(failed_at(&path(root)))
 }
 
-/// Records the lineage of a task's volumes.
 pub async fn record(runtime: &dyn Runtime, scope: &AsyncTaskScope, task: &Task) {
     for volume in task.volumes.iter().filter(|it| !it.lineage.is_empty()) {
         let Ok(Some(root)) = runtime.volume_dir(&volume.name).await else { continue };

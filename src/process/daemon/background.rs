@@ -162,7 +162,6 @@ async fn restart(settings: &Settings, env: &Env) -> anyhow::Result<()> {
     }
 }
 
-/// Whether a daemon holds the lock of the state directory.
 fn is_state_dir_locked(settings: &Settings) -> bool {
     let Ok(file) = File::open(settings.state_dir.join(super::LOCK_FILE)) else { return false };
     let locked = Flock::lock(file, FlockArg::LockExclusiveNonblock);

@@ -49,16 +49,11 @@ pub(super) struct Keyring {
 }
 
 /// The decrypted key that encrypts this manager's data, and the autolock setting with which it is stored on disk.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Opened({lock:?})")]
 struct DecryptedDataKey {
     data_key: [u8; 32],
     lock: Autolock,
-}
-
-impl std::fmt::Debug for DecryptedDataKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Opened({:?})", self.lock)
-    }
 }
 
 /// Whether the key that encrypts this manager's data is missing, stored unencrypted, or locked with the unlock key.

@@ -256,7 +256,6 @@ impl RunningManager {
         self.raft.store()
     }
 
-    /// The handle of this node's Raft member.
     pub(super) fn raft(&self) -> swarm_raft::RaftMemberHandle {
         self.raft.clone()
     }

@@ -22,7 +22,6 @@ pub struct ClusterEvent {
     pub kind: String,
     /// What happened to the object, such as `create`, `update`, `evict` or `raise`.
     pub action: String,
-    /// The ID of the object.
     #[serde(rename = "ID")]
     pub id: String,
     /// The stack of the object; empty if it has none.

@@ -46,7 +46,6 @@ pub struct PauseHostResponse {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts of a response")]
 pub struct ListedRoute {
     pub name: String,
-    /// The service that defines the route.
     pub service: String,
     pub addresses: Vec<String>,
     #[serde(rename = "HTTP")]

@@ -74,7 +74,6 @@ pub struct DeployCheckResponse {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DeployStepWarning {
-    /// The name of the service.
     pub name: String,
     pub message: String,
 }

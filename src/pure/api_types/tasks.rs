@@ -101,7 +101,6 @@ pub struct TaskNetworkAddress {
     pub address: String,
 }
 
-/// A container of a task, as the task's spec defines it.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskContainerSpec {

@@ -323,18 +323,25 @@ pub enum VolumeProgressEvent {
     /// The planned move of a volume has passed its checks and can begin.
     Planned(MovePlan),
     /// A warning for the user about a volume operation, which continues nevertheless.
-    Warning { message: String },
+    Warning {
+        message: String,
+    },
     /// The volume's data is being copied while the services that use it keep running.
     Copying(TransferProgress),
     /// The last changes to the volume are being copied while the services that use it are stopped.
     Finishing(TransferProgress),
     /// A transfer was interrupted and is retried.
-    Interrupted { message: String },
+    Interrupted {
+        message: String,
+    },
     /// The listed services are being stopped, so that they can restart with the moved or restored volume.
-    Switching { services: Vec<String> },
+    Switching {
+        services: Vec<String>,
+    },
     /// The volume was moved, and was unavailable for `pause` milliseconds.
-    Moved { pause: u64 },
-    /// The volume is being read.
+    Moved {
+        pause: u64,
+    },
     Reading,
     /// A backup was written to `file`, and its checksum is verified. `file` is empty if a command has read the backup.
     Stored {
@@ -344,28 +351,43 @@ pub enum VolumeProgressEvent {
         restore_test: Option<RestoreTest>,
     },
     /// The backup is read back, and a dump is restored into a throwaway server.
-    Verifying { file: String },
+    Verifying {
+        file: String,
+    },
     /// The backup is intact, and has passed its restore test if it got one.
-    Verified { file: String, restore_test: Option<RestoreTest> },
+    Verified {
+        file: String,
+        restore_test: Option<RestoreTest>,
+    },
     /// The volume has been copied completely.
     Copied,
     /// The backup file that was selected for restoring the volume.
-    Selected { file: String },
+    Selected {
+        file: String,
+    },
     /// A base64-encoded chunk of a database dump, or of the standard output of the command that loads the dump.
-    Stdout { data: String },
+    Stdout {
+        data: String,
+    },
     /// A base64-encoded chunk of the standard error of the command that loads a database dump.
-    Stderr { data: String },
+    Stderr {
+        data: String,
+    },
     /// The backup is a dump, and is being loaded into the running database.
     Loading,
     /// The backup is being unpacked next to the volume.
     Unpacking,
     /// The volume was restored. `former` is the name of another volume that keeps the data from before the restore; it is
     /// empty if there was no such data.
-    Restored { former: String },
+    Restored {
+        former: String,
+    },
     /// The volume operation succeeded.
     Done,
     /// The volume operation failed.
-    Failed { error: String },
+    Failed {
+        error: String,
+    },
     /// A progress event that only a newer daemon defines, and that this client ignores.
     #[serde(other)]
     Unknown,

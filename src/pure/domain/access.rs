@@ -140,7 +140,6 @@ impl std::str::FromStr for AccessRole {
 /// how an admin grants the account more permissions.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub enum AccountOrigin {
-    /// An account that is stored in the cluster.
     #[default]
     Stored,
     /// An identity that the OIDC provider with this name has authenticated.
@@ -360,7 +359,6 @@ pub struct AccessSpec {
 }
 
 impl AccessSpec {
-    /// Finds an account by name.
     pub fn account(&self, name: &str) -> Result<&Account, String> {
         let account_not_found = || self.account_not_found(name);
         self.accounts.iter().find(|it| it.name == name).ok_or_else(account_not_found)

@@ -16,8 +16,6 @@ mod paths;
 mod volume;
 mod volume_limit;
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -106,7 +104,8 @@ impl Default for SpecPolicy {
 }
 
 /// A setting in a service spec that the policy does not permit.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{field}: {what} is not permitted")]
 pub struct Violation {
     /// The field of the spec, as the API spells it.
     pub field: &'static str,
@@ -115,12 +114,6 @@ pub struct Violation {
     /// The permission that the service policy would need to allow the rejected setting, or `None` if no permission allows
     /// it.
     pub grant: Option<Grant>,
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {} is not permitted", self.field, self.what)
-    }
 }
 
 const MOUNTS: &str = "TaskTemplate.ContainerSpec.Mounts";

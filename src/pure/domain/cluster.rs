@@ -68,7 +68,6 @@ pub struct Cluster {
     pub autolock: Autolock,
     /// The root certificates that nodes must trust.
     pub trust: TrustBundle,
-    /// The alerts that are firing now.
     pub firing: Vec<FiringAlert>,
     /// The incidents that alerts report, and the outcomes of their deliveries.
     pub notifications: notification::NotificationLog,
@@ -125,7 +124,8 @@ pub struct RootRotation {
 }
 
 /// A range of addresses, and the size of the subnets that networks get from it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{base}/{prefix}")]
 pub struct AddressPool {
     /// First address of the pool.
     pub base: Ipv4Addr,
@@ -133,12 +133,6 @@ pub struct AddressPool {
     pub prefix: u8,
     /// Prefix length of each network.
     pub subnet_size: u8,
-}
-
-impl fmt::Display for AddressPool {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.base, self.prefix)
-    }
 }
 
 /// The settings of the cluster, as the user wrote them (Docker: `SwarmSpec`).

@@ -51,7 +51,6 @@ impl ClusterImage {
         ClusterImageId::from_bytes(bytes)
     }
 
-    /// Returns the ID of this record.
     pub fn id(&self) -> ClusterImageId {
         Self::id_of(&self.repository, self.digest)
     }

@@ -157,8 +157,9 @@ pub struct OperationFailure {
 }
 
 /// The name of a snapshot together with that of its volume, written `VOLUME@SNAPSHOT`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(rename_all = "PascalCase")]
+#[display("{volume}@{snapshot}")]
 pub struct SnapshotReference {
     /// The name of the cluster volume.
     pub volume: String,
@@ -173,12 +174,6 @@ impl std::str::FromStr for SnapshotReference {
         let parts = text.split_once('@').filter(|it| !it.0.is_empty() && !it.1.is_empty());
         let (volume, snapshot) = parts.ok_or_else(|| format!("{text:?} is not VOLUME@SNAPSHOT"))?;
         Ok(Self { volume: volume.to_owned(), snapshot: snapshot.to_owned() })
-    }
-}
-
-impl fmt::Display for SnapshotReference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.volume, self.snapshot)
     }
 }
 

@@ -89,7 +89,6 @@ pub enum GitPauseReason {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RunningGitDeploy {
-    /// The commit that is being deployed.
     pub commit: GitCommit,
     /// The Raft log index at which the deployment, or the first one that it has superseded, began. Services with a later
     /// spec revision were changed by them.

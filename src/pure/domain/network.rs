@@ -35,7 +35,20 @@ pub const ENCRYPTED: &str = "encrypted";
 pub const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// An IPv4 subnet of a network.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
+)]
+#[display("{base}/{prefix}")]
 pub struct Subnet {
     /// The first address of the IPv4 subnet.
     pub base: Ipv4Addr,
@@ -87,12 +100,6 @@ impl std::str::FromStr for Subnet {
             return Err(invalid(&format!("did you mean {first}/{prefix}?")));
         }
         Ok(Self { base, prefix })
-    }
-}
-
-impl std::fmt::Display for Subnet {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.base, self.prefix)
     }
 }
 

@@ -28,7 +28,6 @@ pub const MAX_CONFIG_BYTES: usize = 1000 * 1024;
 #[deprecated(note = "use `MAX_CONFIG_BYTES`")]
 pub const CONFIG_BYTES_MAX: usize = MAX_CONFIG_BYTES;
 
-/// Whether an object is a secret or a config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecretOrConfigKind {
     Secret,

@@ -207,11 +207,9 @@ pub struct LogDriver {
 /// An immutable version of a service's spec; tasks refer to it by number.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SpecVersion {
-    /// The service that this spec version belongs to.
     pub service: ServiceId,
     /// The number of the version within the service.
     pub number: VersionNumber,
-    /// The service spec as it was at this version of the service.
     pub spec: Arc<ServiceSpec>,
     /// The host paths that the mounts in this version of the service's spec may resolve to.
     pub mount_scope: AllowedMountPaths,

@@ -129,12 +129,10 @@ impl Stack {
         StackId::from_bytes(content::short_digest(name.as_bytes()))
     }
 
-    /// Looks up a recorded deployment by its number.
     pub fn deploy(&self, number: DeployNumber) -> Option<&DeployRecord> {
         self.deploys.iter().find(|it| it.number == number)
     }
 
-    /// Returns the number that the stack's next deployment gets.
     pub fn next_number(&self) -> DeployNumber {
         self.deploys.last().map_or(1, |last| last.number + 1)
     }

@@ -63,7 +63,6 @@ pub struct Task {
     pub id: TaskId,
     /// The timestamps and revisions of the task's creation and last changes.
     pub meta: Meta,
-    /// The service to which the task belongs.
     pub service: ServiceId,
     /// The version of the service's spec that the task runs.
     pub spec: VersionNumber,
@@ -246,7 +245,6 @@ impl CrashLoopState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TaskAddress {
     pub network: NetworkId,
-    /// The task's IP address on the network.
     pub addr: IpAddr,
 }
 
@@ -402,7 +400,6 @@ impl TaskStatus {
         self.state == TaskState::Running && self.condition().is_overdue()
     }
 
-    /// Whether this report is newer than the known one.
     pub fn is_newer_than(&self, known: &Self) -> bool {
         (self.state, self.at, &self.message, &self.error)
             > (known.state, known.at, &known.message, &known.error)

@@ -44,7 +44,6 @@ impl HealthLevel {
     }
 }
 
-/// The health of one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Indicator {
     pub level: HealthLevel,

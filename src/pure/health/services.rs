@@ -44,7 +44,6 @@ const MAX_TASK_REASONS: usize = 5;
 pub struct ServiceHealth {
     /// The service's name.
     pub service: String,
-    /// The service's task counts.
     pub progress: ReplicaCounts,
     /// The reason why one of the service's missing tasks is not running; may be empty. In a health report, it has the texts of
     /// all `reasons`.

@@ -25,7 +25,6 @@ use super::facts::name_of;
 /// A volume on a node, with its owners and its state, as `swarm volume ls` lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VolumeRow {
-    /// The ID of the node that holds the volume.
     pub node: NodeId,
     /// The name of the node that holds the volume.
     pub host: String,

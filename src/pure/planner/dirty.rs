@@ -28,7 +28,6 @@ pub enum ObjectsToReplan {
 pub struct DirtySet {
     /// Services that changed or have a task that changed.
     pub services: BTreeSet<ServiceId>,
-    /// Nodes that changed.
     pub nodes: BTreeSet<NodeId>,
     /// Whether one of these nodes may have gained or lost the ability to run the successor of a fenced task.
     has_eligibility_changed: bool,

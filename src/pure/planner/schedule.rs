@@ -71,7 +71,6 @@ struct SchedulingContext<'a> {
 /// Which of a service's tasks on a node count toward the limit of replicas per node and toward an even spread.
 #[derive(Clone, Copy, PartialEq)]
 enum PerNodeReplicaCountScope {
-    /// All tasks of the service.
     All,
     /// Counts only the service's up-to-date tasks if the task being placed is up to date, and only its outdated tasks
     /// otherwise. This applies when the task being placed replaces one that is about to stop.
@@ -115,7 +114,6 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) -> 
 /// The result of one attempt to place all tasks.
 struct PlacementRoundResult {
     unplaced: Vec<PendingTaskGroup>,
-    /// Whether a task was placed.
     has_placed: bool,
     /// Whether a task that is still unscheduled depends on where other tasks are placed, or on where their volumes are
     /// created.

@@ -24,7 +24,6 @@ pub(super) fn index_key(version: &SpecVersion) -> Option<CanaryVersionKey> {
     Some((version.spec.canary()?.of, version.service, version.number))
 }
 
-/// The service that a canary belongs to.
 #[derive(Clone, Debug)]
 pub struct PrimaryService<'a> {
     /// The primary service's record.

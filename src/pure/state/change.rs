@@ -125,7 +125,6 @@ pub enum Object {
     Audit(Arc<AuditRecord>),
 }
 
-/// The key of an object of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ObjectKey {
     /// The key of the single cluster object, which holds the cluster-wide settings.
@@ -203,60 +202,26 @@ pub type Outcome = Result<Revision, Rejection>;
 pub enum Rejection {
     /// Another object of the same kind already has the requested name.
     #[error("name conflicts with an existing object: {kind} {name} already exists")]
-    NameInUse {
-        /// The kind of the object whose name is already in use, such as service or network.
-        kind: &'static str,
-        /// The name that is already in use.
-        name: String,
-    },
+    NameInUse { kind: &'static str, name: String },
     /// The object changed since the caller read it. The text is Docker's, which clients look for.
     #[error("update out of sequence")]
-    Stale {
-        /// The revision that the caller expected the object to have.
-        expected: Revision,
-        /// The revision that the object has.
-        actual: Revision,
-    },
+    Stale { expected: Revision, actual: Revision },
     /// There is no such object.
     #[error("{kind} {id} not found")]
-    NotFound {
-        /// The kind of the object that was not found, such as service or network.
-        kind: &'static str,
-        /// The ID of the object that was not found.
-        id: String,
-    },
-    /// The object exists already.
+    NotFound { kind: &'static str, id: String },
     #[error("{kind} {id} already exists")]
-    Exists {
-        /// The kind of the object that already exists, such as service or network.
-        kind: &'static str,
-        /// The ID of the object that already exists.
-        id: String,
-    },
+    Exists { kind: &'static str, id: String },
     /// The object cannot be removed because services still use it.
     #[error("{kind} '{name}' is in use by the following service{}: {by}", plural(by))]
-    Referenced {
-        /// The kind of the object that is still in use, such as secret or network.
-        kind: &'static str,
-        /// The name of the object that is still in use.
-        name: String,
-        /// The names of the services that use the object, separated by a comma and a space.
-        by: String,
-    },
+    Referenced { kind: &'static str, name: String, by: String },
     /// The cluster already has the maximum number of managers.
     #[error(
         "the cluster has {max} managers already, which is the most it may have: more would make it slower, not safer; join as a worker, or demote a manager first"
     )]
-    TooManyManagers {
-        /// The maximum number of managers.
-        max: usize,
-    },
+    TooManyManagers { max: usize },
     /// An invariant of the state would be broken.
     #[error("{rule}")]
-    Broken {
-        /// A description of the cluster state invariant that the change would violate.
-        rule: String,
-    },
+    Broken { rule: String },
 }
 
 /// The plural suffix for Docker's message, which says "services" if several are listed.
@@ -278,13 +243,9 @@ pub struct Event {
     pub at: Timestamp,
 }
 
-/// The kind of a change to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// The object is new.
     Created,
-    /// The object changed.
     Updated,
-    /// The object was removed.
     Removed,
 }

@@ -34,7 +34,6 @@ impl Change {
 }
 
 impl State {
-    /// Looks up a cluster volume by its name.
     pub fn cluster_volume_named(&self, name: &str) -> Option<&Arc<ClusterVolume>> {
         self.cluster_volumes.values().find(|it| it.spec.name == name)
     }
@@ -50,12 +49,10 @@ impl State {
         self.cluster.as_ref().map_or(&[], |it| &it.spec.storage_classes)
     }
 
-    /// Looks up a storage class by its name.
     pub fn storage_class(&self, name: &str) -> Option<&StorageClass> {
         self.storage_classes().iter().find(|it| it.name == name)
     }
 
-    /// Looks up a snapshot and its volume.
     pub fn volume_snapshot(
         &self,
         reference: &SnapshotReference,

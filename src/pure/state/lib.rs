@@ -78,23 +78,17 @@ pub struct State {
     pub clock: Timestamp,
     /// The cluster object, which holds the cluster-wide settings; absent until the first manager has written it.
     pub cluster: Option<Arc<Cluster>>,
-    /// All nodes of the cluster, by ID.
     pub nodes: Table<NodeId, Node>,
-    /// All services of the cluster, by ID.
     pub services: Table<ServiceId, Service>,
     /// All stored versions of service specs. Each version is stored once and shared by the tasks that use it.
     pub specs: Table<(ServiceId, VersionNumber), SpecVersion>,
-    /// All tasks of the cluster, by ID.
     pub tasks: Table<TaskId, Task>,
-    /// All networks of the cluster, by ID.
     pub networks: Table<NetworkId, Network>,
     /// The nodes that take part in a network, each with its gateway address there.
     pub network_nodes: Table<(NetworkId, NodeId), NetworkNode>,
     /// The records of the stacks that follow a git repository.
     pub git_sources: Table<GitSourceId, GitSource>,
-    /// All secrets of the cluster, by ID.
     pub secrets: Table<SecretId, Secret>,
-    /// All configs of the cluster, by ID.
     pub configs: Table<ConfigId, Config>,
     /// The volume claims, which record the nodes that hold the volumes of services.
     pub claims: Table<ClaimId, VolumeClaim>,

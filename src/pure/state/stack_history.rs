@@ -106,7 +106,6 @@ impl State {
             && states().all(TaskState::is_terminal)
     }
 
-    /// Returns all content objects in the history of a stack.
     fn contents_of(&self, stack: StackId) -> impl Iterator<Item = &Arc<StackContent>> {
         let key = |byte| (stack, StackContentId::from_bytes([byte; 16]));
         self.stack_contents.range(key(0)..=key(u8::MAX)).map(|(_, content)| content)

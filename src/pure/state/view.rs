@@ -55,12 +55,10 @@ impl State {
         self.tasks.len() >= 1_000
     }
 
-    /// Looks up a node by ID.
     pub fn node(&self, id: NodeId) -> Option<&Arc<Node>> {
         self.nodes.get(&id)
     }
 
-    /// Looks up a service by ID.
     pub fn service(&self, id: ServiceId) -> Option<&Arc<Service>> {
         self.services.get(&id)
     }
@@ -215,7 +213,6 @@ impl State {
         task.is_outdated(service.current, TaskSpecDifference::between(&has.spec, wants), qualifies)
     }
 
-    /// Looks up a task by ID.
     pub fn task(&self, id: TaskId) -> Option<&Arc<Task>> {
         self.tasks.get(&id)
     }

@@ -4,19 +4,12 @@
 //! Without the key, nobody can construct a collision: two different inputs of up to one MiB each have the same digest
 //! with a probability of 2^-111. Each key is used for one comparison only.
 
-use std::fmt;
-
 use ring::aead::{self, Aad, LessSafeKey, Nonce, UnboundKey};
 
 /// The key of a fast keyed digest, which is an AES-GCM authentication tag.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("(hidden)")]
 pub struct AesGcmMacKey(LessSafeKey);
-
-impl fmt::Debug for AesGcmMacKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("(hidden)")
-    }
-}
 
 impl AesGcmMacKey {
     /// A key made of 32 random bytes.

@@ -64,7 +64,6 @@ impl EncodedShard {
         Self { bytes: message.encode_to_vec().into(), digest: OnceLock::new() }
     }
 
-    /// The encoded message.
     pub const fn bytes(&self) -> &Bytes {
         &self.bytes
     }

@@ -22,7 +22,6 @@ const SIGPIPE: i32 = 13;
 /// The reason why an exec or attach session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StreamSessionOutcome {
-    /// The container's output has ended.
     OutputEnded,
     /// The user has typed the detach key sequence; the process in the container keeps running.
     Detached,

@@ -1,6 +1,5 @@
 //! Displays the progress of a long-running volume operation.
 
-use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -13,14 +12,9 @@ use crate::os::StdoutKind;
 use crate::text::units::{human_duration, human_size};
 
 /// The error for a connection to the daemon that was lost during an operation, or cannot be reestablished yet.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, derive_more::Display)]
+#[display("the connection to the daemon was lost: run the same command again to resume")]
 pub(super) struct ConnectionLost;
-
-impl fmt::Display for ConnectionLost {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the connection to the daemon was lost: run the same command again to resume")
-    }
-}
 
 /// Reads the first progress message of a volume move, which describes the planned move.
 pub(super) async fn planned(mut steps: VolumeProgressStream) -> anyhow::Result<MovePlan> {

@@ -18,8 +18,9 @@ const STAGES: i32 = 1;
 const ATTACHES: i32 = 2;
 
 /// The common form of the requests to unpublish, unstage and detach a volume.
-#[derive(Message)]
+#[derive(Message, derive_more::Debug)]
 #[prost(skip_debug)]
+#[debug("ReleaseRequest")]
 struct ReleaseRequest {
     #[prost(string, tag = "1")]
     volume_id: String,
@@ -28,12 +29,6 @@ struct ReleaseRequest {
     target: String,
     #[prost(btree_map = "string, string", tag = "3")]
     secrets: BTreeMap<String, String>,
-}
-
-impl std::fmt::Debug for ReleaseRequest {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ReleaseRequest").finish_non_exhaustive()
-    }
 }
 
 #[derive(Message)]

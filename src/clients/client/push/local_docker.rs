@@ -90,7 +90,6 @@ struct InspectedDescriptor {
 }
 
 impl LocalDocker {
-    /// Finds the engine for builds and pushes.
     pub async fn find() -> anyhow::Result<Self> {
         let chosen = env::caller(CONTEXT_VARIABLE).filter(|name| !name.is_empty());
         let found = Self::probe(chosen.clone()).await.with_context(|| {

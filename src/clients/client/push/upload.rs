@@ -39,7 +39,6 @@ const MAX_RETRIES: u32 = 7;
 /// The interval at which progress is reported.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Uploads the blobs of one push.
 #[derive(Debug)]
 pub(super) struct BlobUploader<'a> {
     client: &'a Client,

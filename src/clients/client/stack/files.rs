@@ -39,7 +39,6 @@ pub struct StackFiles {
 /// The files of a stack after merges and interpolation.
 #[derive(Debug)]
 pub struct MergedStackFiles {
-    /// The merged files as YAML text.
     pub yaml: String,
     /// The same content as JSON.
     pub json: serde_json::Value,

@@ -32,7 +32,6 @@ use swarm_values::files::SecretOrConfigRef;
 #[derive(Clone, Debug, Default)]
 pub struct DeployedStackState {
     pub services: Vec<reply::ApiService>,
-    /// All networks of the cluster.
     pub networks: Vec<reply::ApiNetwork>,
     pub secrets: Vec<reply::ApiSecretOrConfig>,
     pub configs: Vec<reply::ApiSecretOrConfig>,

@@ -23,7 +23,6 @@ const STOP_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 /// The interval at which the tasks' states are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The order in which the services of a stack are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServiceRemovalOrder {
     /// A service is removed after the services that depend on it have stopped.

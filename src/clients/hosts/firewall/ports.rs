@@ -10,7 +10,6 @@ pub(super) type ProtocolPort = (u16, &'static str);
 pub(super) struct RulePorts(Vec<(RangeInclusive<u16>, Option<String>)>);
 
 impl RulePorts {
-    /// The text that stands for all ports.
     pub(super) const ALL: &str = "1-65535";
 
     /// Adds ports such as `2377`, `80,443/tcp`, `4789:4790/udp` and `4789-4790/udp`. Other texts add none.

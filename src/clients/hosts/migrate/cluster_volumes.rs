@@ -27,7 +27,6 @@ pub(super) struct MigratedVolume {
     pub(super) attachments: BTreeMap<String, String>,
 }
 
-/// Returns Docker Swarm's ID for a cluster volume.
 pub(super) fn id_of(volume: &Value) -> &str {
     volume["ClusterVolume"]["ID"].as_str().unwrap_or_default()
 }

@@ -29,7 +29,6 @@ use crate::survey::SurveyedHost;
 /// Docker's UDP port for overlay networks, if a cluster reports none.
 const DEFAULT_DATA_PATH_PORT: u16 = 4789;
 
-/// Migrates the Docker Swarm of a manager.
 pub(super) async fn migrate(
     args: &MigrateRequest,
     manager: SurveyedHost,

@@ -19,7 +19,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long no task may fail.
 const STABLE_TIME: Duration = Duration::from_secs(5);
 
-/// Returns the tasks that were imported as completed.
 pub(super) fn imported_completions(record: &MigrationRecord) -> CompletedTasks {
     let count = |it: &RecordedService| {
         it.replicas.iter().filter(|it| it.state == ImportedReplicaState::Complete).count()

@@ -100,7 +100,6 @@ fn requests(
     Ok(request.map_err(|message| ("count", message))?.into_iter().collect())
 }
 
-/// Returns the kind of device that a driver and capabilities stand for.
 fn kind(driver: &str, capabilities: &[&str]) -> Result<DeviceKind, (&'static str, String)> {
     let is_nvidia = |it: &&str| NVIDIA_CAPABILITIES.contains(&it.trim_start_matches("nvidia-"));
     let unknown = capabilities.iter().find(|it| !is_nvidia(it) && !matches!(**it, "gpu" | "tpu"));

@@ -216,7 +216,6 @@ impl<'a> ProjectInputs<'a> {
         (self.outside.read)(Path::new(path), max_bytes)
     }
 
-    /// Returns the value of a variable that a Compose file names at a position.
     pub(super) fn variable(self, name: &str, position: SourcePosition) -> Option<String> {
         self.record(name, self.scope_at(position).source(name, self.outside));
         self.scope_at(position).get(name, self.outside)

@@ -36,7 +36,6 @@ pub(super) fn read_template(job: &YamlMappingReader<'_>, of: WorkloadContext<'_>
     Some(pod)
 }
 
-/// Whether a pod belongs to an indexed Job.
 pub(super) fn has_index(pod: &pod::PodContext<'_>) -> bool {
     pod.annotations.contains_key(INDEX_KEY)
 }

@@ -10,7 +10,6 @@ use crate::protocol::{extract, schemas};
 /// spec.
 const QUERY_ECHOES: [&str; 4] = ["version", "rollback", "registryAuthFrom", "force"];
 
-/// Decodes a service spec from a request body.
 pub(crate) fn decode(body: &[u8]) -> Result<ServiceSpec, Error> {
     read(extract::json(body, schemas::SERVICE)?, None)
 }

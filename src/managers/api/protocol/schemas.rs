@@ -5,429 +5,182 @@ use super::member_names::JsonFieldKind::{
 };
 use super::member_names::Schema;
 
-/// The schema of a request to scale a service.
-pub(crate) const SCALE: Schema = &[("Replicas", Leaf)];
-/// The schema of a request to add a network policy rule.
-pub(crate) const NETWORK_RULE: Schema = &[("Rule", Leaf)];
-/// The schema of a request that names a volume on a node.
-pub(crate) const VOLUME: Schema = &[("Volume", Leaf), ("With", Leaf)];
-/// The schema of a request to change the availability and the labels of a node.
-pub(crate) const NODE_PATCH: Schema =
-    &[("Availability", Leaf), ("AddLabels", Texts), ("RemoveLabels", Leaf)];
-/// The schema of a request to remove an image.
-pub(crate) const IMAGE_REMOVAL: Schema = &[("Node", Leaf), ("Image", Leaf)];
-/// The schema of a request to create a volume.
-pub(crate) const VOLUME_CREATION: Schema =
-    &[("Node", Text), ("Driver", Text), ("DriverOpts", Texts), ("Labels", Texts)];
-/// The schema of a request to create a cluster volume.
-pub(crate) const CLUSTER_VOLUME: Schema = &[
-    ("Name", Text),
-    ("Driver", Text),
-    ("DriverOpts", Texts),
-    ("Labels", Texts),
-    ("ClusterVolumeSpec", Leaf),
-    ("FromSnapshot", Leaf),
-    ("StorageClass", Text),
-    ("WritableGroup", Count),
-];
-/// The schema of a request to update a cluster volume: Docker's has `Spec`, and our own has `Availability`.
-pub(crate) const CLUSTER_VOLUME_UPDATE: Schema = &[("Spec", Leaf), ("Availability", Text)];
-pub(crate) const STORAGE_CLASS: Schema = &[
-    ("Name", Text),
-    ("Driver", Text),
-    ("DriverOpts", Texts),
-    ("Secrets", Leaf),
-    ("MountVolume", Leaf),
-];
-/// The schema of a request to remove a volume.
-pub(crate) const VOLUME_REMOVAL: Schema = &[("Volume", Leaf), ("Force", Leaf)];
+/// A [`Schema`]. A field without a type is a [`Leaf`].
+macro_rules! fields {
+    ($($name:ident $(: $kind:expr)?),* $(,)?) => { &[$((stringify!($name), fields!(@kind $($kind)?))),*] };
+    (@kind) => { Leaf };
+    (@kind $kind:expr) => { $kind };
+}
+
+/// A request to scale a service.
+pub(crate) const SCALE: Schema = fields! { Replicas };
+/// A request to add a network policy rule.
+pub(crate) const NETWORK_RULE: Schema = fields! { Rule };
+/// A request that names a volume on a node.
+pub(crate) const VOLUME: Schema = fields! { Volume, With };
+/// A request to change the availability and the labels of a node.
+pub(crate) const NODE_PATCH: Schema = fields! { Availability, AddLabels: Texts, RemoveLabels };
+/// A request to remove an image.
+pub(crate) const IMAGE_REMOVAL: Schema = fields! { Node, Image };
+/// A request to create a volume.
+pub(crate) const VOLUME_CREATION: Schema = fields! {
+    Node: Text, Driver: Text, DriverOpts: Texts, Labels: Texts,
+};
+/// A request to create a cluster volume.
+pub(crate) const CLUSTER_VOLUME: Schema = fields! {
+    Name: Text, Driver: Text, DriverOpts: Texts, Labels: Texts, ClusterVolumeSpec, FromSnapshot,
+    StorageClass: Text, WritableGroup: Count,
+};
+/// A request to update a cluster volume: Docker's has `Spec`, and our own has `Availability`.
+pub(crate) const CLUSTER_VOLUME_UPDATE: Schema = fields! { Spec, Availability: Text };
+pub(crate) const STORAGE_CLASS: Schema = fields! {
+    Name: Text, Driver: Text, DriverOpts: Texts, Secrets, MountVolume,
+};
+/// A request to remove a volume.
+pub(crate) const VOLUME_REMOVAL: Schema = fields! { Volume, Force };
 /// The schema of an autoscaling policy (`Autoscale`), optionally with the name of its service.
-pub(crate) const POLICY: Schema = &[
-    ("Service", Leaf),
-    ("Min", Leaf),
-    ("Max", Leaf),
-    ("CPU", Leaf),
-    ("Memory", Leaf),
-    ("Requests", Leaf),
-    ("UpCooldown", Leaf),
-    ("DownCooldown", Leaf),
-    ("StartPeriod", Leaf),
-    (
-        "Schedules",
-        List(&[("Start", Leaf), ("End", Leaf), ("Timezone", Leaf), ("Min", Leaf), ("Max", Leaf)]),
-    ),
-];
-/// The schema of a request to register an instance of an external service (`Registration`).
-pub(crate) const REGISTRATION: Schema = &[
-    ("Name", Leaf),
-    ("Address", Leaf),
-    ("Version", Leaf),
-    ("Labels", Texts),
-    ("Networks", Leaf),
-    ("Healthcheck", Struct(HEALTH)),
-    ("TTL", Leaf),
-];
-const HEALTH: Schema = &[
-    ("Test", Leaf),
-    ("Interval", Leaf),
-    ("Timeout", Leaf),
-    ("Retries", Leaf),
-    ("StartPeriod", Leaf),
-    ("StartInterval", Leaf),
-];
-const UPDATE: Schema = &[
-    ("Parallelism", Leaf),
-    ("Delay", Leaf),
-    ("FailureAction", Leaf),
-    ("Monitor", Leaf),
-    ("MaxFailureRatio", Leaf),
-    ("Order", Leaf),
-];
-const DRIVER: Schema = &[("Name", Text), ("Options", Texts)];
-const FILE: Schema = &[("Name", Leaf), ("UID", Leaf), ("GID", Leaf), ("Mode", Leaf)];
-const ATTACHMENT: Schema = &[("Target", Leaf), ("Aliases", Leaf), ("DriverOpts", Texts)];
-const MOUNT: Schema = &[
-    ("Type", Leaf),
-    ("Source", Leaf),
-    ("Target", Leaf),
-    ("ReadOnly", Leaf),
-    ("Consistency", Text),
-    (
-        "BindOptions",
-        Struct(&[
-            ("Propagation", Text),
-            ("NonRecursive", Flag),
-            ("CreateMountpoint", Flag),
-            ("ReadOnlyNonRecursive", Flag),
-            ("ReadOnlyForceRecursive", Flag),
-        ]),
-    ),
-    (
-        "VolumeOptions",
-        Struct(&[
-            ("NoCopy", Flag),
-            ("Labels", Texts),
-            ("Subpath", Text),
-            ("DriverConfig", Struct(DRIVER)),
-        ]),
-    ),
-    ("TmpfsOptions", Struct(&[("SizeBytes", Number), ("Mode", Mode), ("Options", Options)])),
-    ("ImageOptions", Struct(&[("Subpath", Text)])),
-    ("ClusterOptions", Struct(&[])),
-];
-const PRIVILEGES: Schema = &[
-    ("CredentialSpec", Struct(&[("Config", Text), ("File", Text), ("Registry", Text)])),
-    (
-        "SELinuxContext",
-        Struct(&[
-            ("Disable", Flag),
-            ("User", Text),
-            ("Role", Text),
-            ("Type", Text),
-            ("Level", Text),
-        ]),
-    ),
-    ("Seccomp", Struct(&[("Mode", Text), ("Profile", Binary)])),
-    ("AppArmor", Struct(&[("Mode", Text)])),
-    ("NoNewPrivileges", Flag),
-];
-/// The schema of Docker's `ContainerSpec`.
-pub(crate) const CONTAINER: Schema = &[
-    ("Image", Leaf),
-    ("Labels", Texts),
-    ("Command", Leaf),
-    ("Args", Leaf),
-    ("Hostname", Leaf),
-    ("Env", Leaf),
-    ("Dir", Leaf),
-    ("User", Leaf),
-    ("Groups", Leaf),
-    ("Privileges", Struct(PRIVILEGES)),
-    ("TTY", Leaf),
-    ("OpenStdin", Leaf),
-    ("ReadOnly", Leaf),
-    ("Mounts", List(MOUNT)),
-    ("StopSignal", Leaf),
-    ("StopGracePeriod", Leaf),
-    ("Healthcheck", Struct(HEALTH)),
-    ("Hosts", Leaf),
-    ("DNSConfig", Struct(&[("Nameservers", Addresses), ("Search", Leaf), ("Options", Leaf)])),
-    (
-        "Secrets",
-        List(&[("File", Struct(FILE)), ("SecretID", Leaf), ("SecretName", Leaf), ("Env", Leaf)]),
-    ),
-    (
-        "Configs",
-        List(&[
-            ("File", Struct(FILE)),
-            ("Runtime", Struct(&[])),
-            ("ConfigID", Leaf),
-            ("ConfigName", Leaf),
-        ]),
-    ),
-    ("Isolation", Text),
-    ("Init", Leaf),
-    ("Sysctls", Texts),
-    ("CapabilityAdd", Leaf),
-    ("CapabilityDrop", Leaf),
-    ("Ulimits", List(&[("Name", Leaf), ("Soft", Leaf), ("Hard", Leaf)])),
-    ("OomScoreAdj", Number),
-    (
-        "Devices",
-        List(&[("PathOnHost", Leaf), ("PathInContainer", Leaf), ("CgroupPermissions", Leaf)]),
-    ),
-];
-const GENERIC: Schema = &[
-    ("NamedResourceSpec", Struct(&[("Kind", Leaf), ("Value", Leaf)])),
-    ("DiscreteResourceSpec", Struct(&[("Kind", Leaf), ("Value", Leaf)])),
-];
-const RESOURCES: Schema = &[
-    ("Limits", Struct(&[("NanoCPUs", Leaf), ("MemoryBytes", Leaf), ("Pids", Leaf)])),
-    (
-        "Reservations",
-        Struct(&[
-            ("NanoCPUs", Leaf),
-            ("MemoryBytes", Leaf),
-            ("GenericResources", List(GENERIC)),
-            ("CDIDevices", List(&[("Kind", Leaf), ("Count", Leaf), ("Name", Leaf)])),
-        ]),
-    ),
-    ("SwapBytes", Number),
-    ("MemorySwappiness", Number),
-];
-const RESTART: Schema =
-    &[("Condition", Leaf), ("Delay", Leaf), ("MaxAttempts", Leaf), ("Window", Leaf)];
-const PLACEMENT: Schema = &[
-    ("Constraints", Leaf),
-    ("Preferences", List(&[("Spread", Struct(&[("SpreadDescriptor", Leaf)]))])),
-    ("MaxReplicas", Leaf),
-    ("Platforms", List(&[("Architecture", Leaf), ("OS", Leaf)])),
-];
-const TASK: Schema = &[
-    ("PluginSpec", Struct(&[])),
-    ("NetworkAttachmentSpec", Struct(&[])),
-    ("ContainerSpec", Struct(CONTAINER)),
-    ("Resources", Struct(RESOURCES)),
-    ("RestartPolicy", Struct(RESTART)),
-    ("Placement", Struct(PLACEMENT)),
-    ("Networks", List(ATTACHMENT)),
-    ("LogDriver", Struct(DRIVER)),
-    ("ForceUpdate", Leaf),
-    (
-        "Companions",
-        List(&[
-            ("Name", Leaf),
-            ("Role", Leaf),
-            ("ContainerSpec", Struct(CONTAINER)),
-            ("Resources", Struct(RESOURCES)),
-        ]),
-    ),
-    ("Runtime", Leaf),
-];
-const PORT: Schema = &[
-    ("Name", Leaf),
-    ("Protocol", Leaf),
-    ("TargetPort", Leaf),
-    ("PublishedPort", Leaf),
-    ("PublishMode", Leaf),
-    ("HostIP", Leaf),
-];
+pub(crate) const POLICY: Schema = fields! {
+    Service, Min, Max, CPU, Memory, Requests, UpCooldown, DownCooldown, StartPeriod,
+    Schedules: List(fields![Start, End, Timezone, Min, Max]),
+};
+/// A request to register an instance of an external service (`Registration`).
+pub(crate) const REGISTRATION: Schema = fields! {
+    Name, Address, Version, Labels: Texts, Networks, Healthcheck: Struct(HEALTH), TTL,
+};
+const HEALTH: Schema = fields! { Test, Interval, Timeout, Retries, StartPeriod, StartInterval };
+const UPDATE: Schema = fields! {
+    Parallelism, Delay, FailureAction, Monitor, MaxFailureRatio, Order,
+};
+const DRIVER: Schema = fields! { Name: Text, Options: Texts };
+const FILE: Schema = fields! { Name, UID, GID, Mode };
+const ATTACHMENT: Schema = fields! { Target, Aliases, DriverOpts: Texts };
+const MOUNT: Schema = fields! {
+    Type, Source, Target, ReadOnly, Consistency: Text,
+    BindOptions: Struct(fields![
+        Propagation: Text, NonRecursive: Flag, CreateMountpoint: Flag, ReadOnlyNonRecursive: Flag,
+        ReadOnlyForceRecursive: Flag,
+    ]),
+    VolumeOptions: Struct(fields![NoCopy: Flag, Labels: Texts, Subpath: Text, DriverConfig: Struct(DRIVER)]),
+    TmpfsOptions: Struct(fields![SizeBytes: Number, Mode: Mode, Options: Options]),
+    ImageOptions: Struct(fields![Subpath: Text]),
+    ClusterOptions: Struct(fields![]),
+};
+const PRIVILEGES: Schema = fields! {
+    CredentialSpec: Struct(fields![Config: Text, File: Text, Registry: Text]),
+    SELinuxContext: Struct(fields![Disable: Flag, User: Text, Role: Text, Type: Text, Level: Text]),
+    Seccomp: Struct(fields![Mode: Text, Profile: Binary]),
+    AppArmor: Struct(fields![Mode: Text]),
+    NoNewPrivileges: Flag,
+};
+/// Docker's `ContainerSpec`.
+pub(crate) const CONTAINER: Schema = fields! {
+    Image, Labels: Texts, Command, Args, Hostname, Env, Dir, User, Groups, Privileges: Struct(PRIVILEGES),
+    TTY, OpenStdin, ReadOnly, Mounts: List(MOUNT), StopSignal, StopGracePeriod, Healthcheck: Struct(HEALTH),
+    Hosts,
+    DNSConfig: Struct(fields![Nameservers: Addresses, Search, Options]),
+    Secrets: List(fields![File: Struct(FILE), SecretID, SecretName, Env]),
+    Configs: List(fields![File: Struct(FILE), Runtime: Struct(fields![]), ConfigID, ConfigName]),
+    Isolation: Text, Init, Sysctls: Texts, CapabilityAdd, CapabilityDrop,
+    Ulimits: List(fields![Name, Soft, Hard]),
+    OomScoreAdj: Number,
+    Devices: List(fields![PathOnHost, PathInContainer, CgroupPermissions]),
+};
+const GENERIC: Schema = fields! {
+    NamedResourceSpec: Struct(fields![Kind, Value]),
+    DiscreteResourceSpec: Struct(fields![Kind, Value]),
+};
+const RESOURCES: Schema = fields! {
+    Limits: Struct(fields![NanoCPUs, MemoryBytes, Pids]),
+    Reservations: Struct(fields![
+        NanoCPUs, MemoryBytes, GenericResources: List(GENERIC),
+        CDIDevices: List(fields![Kind, Count, Name]),
+    ]),
+    SwapBytes: Number, MemorySwappiness: Number,
+};
+const RESTART: Schema = fields! { Condition, Delay, MaxAttempts, Window };
+const PLACEMENT: Schema = fields! {
+    Constraints,
+    Preferences: List(fields![Spread: Struct(fields![SpreadDescriptor])]),
+    MaxReplicas,
+    Platforms: List(fields![Architecture, OS]),
+};
+const TASK: Schema = fields! {
+    PluginSpec: Struct(fields![]), NetworkAttachmentSpec: Struct(fields![]),
+    ContainerSpec: Struct(CONTAINER), Resources: Struct(RESOURCES), RestartPolicy: Struct(RESTART),
+    Placement: Struct(PLACEMENT), Networks: List(ATTACHMENT), LogDriver: Struct(DRIVER), ForceUpdate,
+    Companions: List(fields![Name, Role, ContainerSpec: Struct(CONTAINER), Resources: Struct(RESOURCES)]),
+    Runtime,
+};
+const PORT: Schema = fields! { Name, Protocol, TargetPort, PublishedPort, PublishMode, HostIP };
 
-/// The schema of Docker's `ServiceSpec`.
-pub(crate) const SERVICE: Schema = &[
-    ("Name", Leaf),
-    ("Labels", Texts),
-    ("TaskTemplate", Struct(TASK)),
-    (
-        "Mode",
-        Struct(&[
-            ("Replicated", Struct(&[("Replicas", Leaf)])),
-            ("Global", Struct(&[])),
-            ("ReplicatedJob", Struct(&[("MaxConcurrent", Leaf), ("TotalCompletions", Leaf)])),
-            ("GlobalJob", Struct(&[])),
-        ]),
-    ),
-    ("UpdateConfig", Struct(UPDATE)),
-    ("RollbackConfig", Struct(UPDATE)),
-    ("Networks", List(ATTACHMENT)),
-    ("EndpointSpec", Struct(&[("Mode", Leaf), ("Ports", List(PORT))])),
-];
+/// Docker's `ServiceSpec`.
+pub(crate) const SERVICE: Schema = fields! {
+    Name, Labels: Texts, TaskTemplate: Struct(TASK),
+    Mode: Struct(fields![
+        Replicated: Struct(fields![Replicas]),
+        Global: Struct(fields![]),
+        ReplicatedJob: Struct(fields![MaxConcurrent, TotalCompletions]),
+        GlobalJob: Struct(fields![]),
+    ]),
+    UpdateConfig: Struct(UPDATE), RollbackConfig: Struct(UPDATE), Networks: List(ATTACHMENT),
+    EndpointSpec: Struct(fields![Mode, Ports: List(PORT)]),
+};
 
-/// The schema of Docker's `NodeSpec`.
-pub(crate) const NODE: Schema =
-    &[("Name", Leaf), ("Labels", Texts), ("Role", Leaf), ("Availability", Leaf)];
+/// Docker's `NodeSpec`.
+pub(crate) const NODE: Schema = fields! { Name, Labels: Texts, Role, Availability };
 
-/// The schema of Docker's `SecretSpec` and `ConfigSpec`.
-pub(crate) const SECRET_OR_CONFIG: Schema = &[
-    ("Name", Leaf),
-    ("Labels", Texts),
-    ("Data", Text),
-    ("Driver", Struct(DRIVER)),
-    ("Templating", Struct(DRIVER)),
-];
+/// Docker's `SecretSpec` and `ConfigSpec`.
+pub(crate) const SECRET_OR_CONFIG: Schema = fields! {
+    Name, Labels: Texts, Data: Text, Driver: Struct(DRIVER), Templating: Struct(DRIVER),
+};
 
-/// The schema of Docker's `SwarmSpec`.
-pub(crate) const CLUSTER: Schema = &[
-    ("Name", Leaf),
-    ("Labels", Texts),
-    ("Orchestration", Struct(&[("TaskHistoryRetentionLimit", Leaf)])),
-    (
-        "Raft",
-        Struct(&[
-            ("SnapshotInterval", Count),
-            ("KeepOldSnapshots", Count),
-            ("LogEntriesForSlowFollowers", Count),
-            ("ElectionTick", Number),
-            ("HeartbeatTick", Number),
-        ]),
-    ),
-    ("Dispatcher", Struct(&[("HeartbeatPeriod", Leaf)])),
-    (
-        "CAConfig",
-        Struct(&[
-            ("NodeCertExpiry", Leaf),
-            ("RenewalGrace", Leaf),
-            ("ExternalCAs", List(&[])),
-            ("SigningCACert", Text),
-            ("SigningCAKey", Text),
-            ("ForceRotate", Count),
-        ]),
-    ),
-    ("TaskDefaults", Struct(&[("LogDriver", Struct(DRIVER))])),
-    ("EncryptionConfig", Struct(&[("AutoLockManagers", Leaf)])),
-    (
-        "Policy",
-        Struct(&[
-            ("DockerSocket", Leaf),
-            ("HostNetwork", Leaf),
-            ("Unconfined", Leaf),
-            ("BindMounts", Leaf),
-            ("Capabilities", Leaf),
-            ("Sysctls", Leaf),
-            ("Devices", Leaf),
-        ]),
-    ),
-    (
-        "Acme",
-        Struct(&[
-            ("Server", Text),
-            ("Email", Text),
-            ("Off", Leaf),
-            ("Dns", Text),
-            ("DnsSecret", Text),
-            ("EabKid", Text),
-            ("EabSecret", Text),
-        ]),
-    ),
-    ("EncryptNetworks", Leaf),
-    ("GuardHosts", Leaf),
-    ("IngressConstraints", Leaf),
-    ("WorkerReads", Leaf),
-    ("NodeSocket", Leaf),
-    ("FencingCsiPlugins", Leaf),
-    (
-        "Front",
-        Struct(&[
-            ("TrustedProxies", Leaf),
-            ("ProxyProtocol", Leaf),
-            ("AccessLog", Leaf),
-            ("Page", Leaf),
-        ]),
-    ),
-    (
-        "Stacks",
-        List(&[
-            ("Name", Leaf),
-            ("NanoCPUs", Leaf),
-            ("MemoryBytes", Leaf),
-            ("Tasks", Leaf),
-            ("Devices", Leaf),
-            ("Domains", Leaf),
-            ("BackupLocations", Leaf),
-            ("BackupLabels", Leaf),
-            ("BuildKit", Leaf),
-        ]),
-    ),
-    (
-        "Alerts",
-        List(&[
-            ("Name", Leaf),
-            ("CPU", Leaf),
-            ("Memory", Leaf),
-            ("Disk", Leaf),
-            ("Unhealthy", Leaf),
-            ("For", Leaf),
-            ("Node", Leaf),
-            ("Service", Leaf),
-            ("Stack", Leaf),
-            ("Heartbeat", Leaf),
-            ("Webhook", Leaf),
-        ]),
-    ),
-];
+/// Docker's `SwarmSpec`.
+pub(crate) const CLUSTER: Schema = fields! {
+    Name, Labels: Texts,
+    Orchestration: Struct(fields![TaskHistoryRetentionLimit]),
+    Raft: Struct(fields![
+        SnapshotInterval: Count, KeepOldSnapshots: Count, LogEntriesForSlowFollowers: Count,
+        ElectionTick: Number, HeartbeatTick: Number,
+    ]),
+    Dispatcher: Struct(fields![HeartbeatPeriod]),
+    CAConfig: Struct(fields![
+        NodeCertExpiry, RenewalGrace, ExternalCAs: List(fields![]), SigningCACert: Text, SigningCAKey: Text,
+        ForceRotate: Count,
+    ]),
+    TaskDefaults: Struct(fields![LogDriver: Struct(DRIVER)]),
+    EncryptionConfig: Struct(fields![AutoLockManagers]),
+    Policy: Struct(fields![DockerSocket, HostNetwork, Unconfined, BindMounts, Capabilities, Sysctls, Devices]),
+    Acme: Struct(fields![
+        Server: Text, Email: Text, Off, Dns: Text, DnsSecret: Text, EabKid: Text, EabSecret: Text,
+    ]),
+    EncryptNetworks, GuardHosts, IngressConstraints, WorkerReads, NodeSocket, FencingCsiPlugins,
+    Front: Struct(fields![TrustedProxies, ProxyProtocol, AccessLog, Page]),
+    Stacks: List(fields![
+        Name, NanoCPUs, MemoryBytes, Tasks, Devices, Domains, BackupLocations, BackupLabels, BuildKit,
+    ]),
+    Alerts: List(fields![Name, CPU, Memory, Disk, Unhealthy, For, Node, Service, Stack, Heartbeat, Webhook]),
+};
 
 /// Body of `POST /swarm/init`.
-pub(crate) const INIT: Schema = &[
-    ("ListenAddr", Leaf),
-    ("AdvertiseAddr", Leaf),
-    ("DataPathAddr", Leaf),
-    ("DataPathPort", Leaf),
-    ("ForceNewCluster", Leaf),
-    ("Spec", Struct(CLUSTER)),
-    ("AutoLockManagers", Leaf),
-    ("Availability", Leaf),
-    ("DefaultAddrPool", Leaf),
-    ("SubnetSize", Leaf),
-    ("FirstVni", Leaf),
-    ("ClusterID", Leaf),
-    ("NodeID", Leaf),
-];
+pub(crate) const INIT: Schema = fields! {
+    ListenAddr, AdvertiseAddr, DataPathAddr, DataPathPort, ForceNewCluster, Spec: Struct(CLUSTER),
+    AutoLockManagers, Availability, DefaultAddrPool, SubnetSize, FirstVni, ClusterID, NodeID,
+};
 
 /// Body of `POST /swarm/join`.
-pub(crate) const JOIN: Schema = &[
-    ("ListenAddr", Leaf),
-    ("AdvertiseAddr", Leaf),
-    ("DataPathAddr", Leaf),
-    ("RemoteAddrs", Leaf),
-    ("JoinToken", Leaf),
-    ("Availability", Leaf),
-    ("BehindNat", Leaf),
-];
+pub(crate) const JOIN: Schema = fields! {
+    ListenAddr, AdvertiseAddr, DataPathAddr, RemoteAddrs, JoinToken, Availability, BehindNat,
+};
 
 /// Body of `POST /swarm/unlock`.
-pub(crate) const UNLOCK: Schema = &[("UnlockKey", Leaf)];
+pub(crate) const UNLOCK: Schema = fields! { UnlockKey };
 
 /// The schema of the body of `POST /networks/create`, limited to the fields that the API checks.
-pub(crate) const NETWORK: Schema = &[
-    ("Name", Leaf),
-    ("Driver", Leaf),
-    ("Scope", Leaf),
-    ("Internal", Leaf),
-    ("Attachable", Leaf),
-    ("Ingress", Leaf),
-    ("ConfigOnly", Leaf),
-    ("FirstOffset", Leaf),
-    ("EnableIPv4", Leaf),
-    ("EnableIPv6", Leaf),
-    (
-        "IPAM",
-        Struct(&[
-            ("Driver", Leaf),
-            ("Options", Leaf),
-            (
-                "Config",
-                List(&[
-                    ("Subnet", Leaf),
-                    ("IPRange", Leaf),
-                    ("Gateway", Leaf),
-                    ("AuxiliaryAddresses", Leaf),
-                ]),
-            ),
-        ]),
-    ),
-    ("Options", Texts),
-    ("Labels", Texts),
-];
+pub(crate) const NETWORK: Schema = fields! {
+    Name, Driver, Scope, Internal, Attachable, Ingress, ConfigOnly, FirstOffset, EnableIPv4, EnableIPv6,
+    IPAM: Struct(fields![Driver, Options, Config: List(fields![Subnet, IPRange, Gateway, AuxiliaryAddresses])]),
+    Options: Texts, Labels: Texts,
+};
 
 #[cfg(test)]
 mod tests {

@@ -1,10 +1,10 @@
 //! The versions of Docker's API, and the version prefix of a request's path.
 
-use std::fmt;
 use std::str::FromStr;
 
 /// A version of Docker's API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
+#[display("{major}.{minor}")]
 pub(crate) struct ApiVersion {
     major: u32,
     minor: u32,
@@ -37,12 +37,6 @@ impl ApiVersion {
 
 fn number(text: &str) -> Option<u32> {
     u32::from_str(text).ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
-}
-
-impl fmt::Display for ApiVersion {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.major, self.minor)
-    }
 }
 
 /// The Docker API version in the prefix of the request's path, such as `/v1.44`; `None` if the path has no version

@@ -204,7 +204,6 @@ fn with_role(account: &Account, mut response: Response) -> Response {
     response
 }
 
-/// Returns the account of the containers that have an API role.
 fn container_account(role: AccessRole) -> Account {
     let (name, grants) = (format!("{LABEL_API}={}", role.as_str()), vec![RoleGrant::of(role)]);
     Account { name, grants, origin: AccountOrigin::Containers, ..Account::default() }
@@ -216,7 +215,6 @@ fn with_actor(account: Account, from: &str) -> (Account, AuditActor) {
     (account, actor)
 }
 
-/// Returns the account that a credential stands for now.
 fn current_account(
     ctx: &HandlerContext,
     view: &View,

@@ -56,25 +56,15 @@ pub enum ApiListenError {
         "{} is in use: another daemon serves it; stop that one first, or choose another socket",
         path.display()
     )]
-    InUse {
-        /// The path of the Unix socket.
-        path: PathBuf,
-    },
+    InUse { path: PathBuf },
     #[error("{} exists and is not a socket; remove it, or choose another path", path.display())]
-    NotASocket {
-        /// The path at which the Unix socket was to be created.
-        path: PathBuf,
-    },
+    NotASocket { path: PathBuf },
     /// The Unix group that is configured to own the API socket does not exist.
     #[error("the group {name:?} for the API's socket does not exist; create it, or name another")]
-    NoSuchGroup {
-        /// The name of the Unix group that does not exist.
-        name: String,
-    },
+    NoSuchGroup { name: String },
     /// The operating system refused to open the socket.
     #[error("cannot listen on {}", path.display())]
     Io {
-        /// The path of the Unix socket.
         path: PathBuf,
         /// The error of the operating system.
         #[source]

@@ -93,7 +93,6 @@ pub async fn update(
     change(app, by, edit).await
 }
 
-/// A request to create an access key for an account.
 #[derive(Debug)]
 pub struct CreateKeyRequest {
     pub kind: KeyKind,

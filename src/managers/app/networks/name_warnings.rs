@@ -38,7 +38,6 @@ impl<'a> AmbiguousNameWarnings<'a> {
         Self { names: SharedNames::new(specs, &network_name), caller }
     }
 
-    /// The warnings about the names that a service looks up, and about those that it has.
     pub fn of(&self, service: &str) -> Vec<String> {
         let mut warnings: Vec<_> =
             self.names.for_client(service).iter().filter_map(|it| self.for_client(it)).collect();

@@ -123,7 +123,6 @@ pub fn snapshot(state: &State, stack: &str, number: DeployNumber) -> Result<Stac
     })
 }
 
-/// Returns the files of a deployment.
 pub fn files(state: &State, stack: &str, number: DeployNumber) -> Result<Vec<DeployFile>, Error> {
     let history = read_history(state, stack)?;
     let record = find(&history, number)?;

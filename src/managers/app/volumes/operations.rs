@@ -18,7 +18,6 @@ use crate::{App, Caller, ChangeOrigin, Error};
 /// The maximum number of warnings in the record of an operation.
 const MAX_WARNINGS: usize = 20;
 
-/// What is known about an operation from its request.
 #[derive(Debug)]
 pub struct RequestedOperation {
     pub kind: VolumeOperationKind,

@@ -98,7 +98,6 @@ mod tests {
 
     use super::*;
 
-    /// Reserves an address for the attachment with this number.
     async fn reserve(store: &Store, number: u8, node: u8, addr: &str) -> Result<(), String> {
         let (id, node, network) =
             (fixed::service_id(number), fixed::node_id(node), fixed::network(2));

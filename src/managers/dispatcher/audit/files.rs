@@ -71,7 +71,6 @@ struct OpenAuditFile {
 #[derive(Clone, Debug)]
 struct AuditFileName {
     number: u64,
-    /// The number of the first audit record in the file.
     first: u64,
     path: PathBuf,
 }
@@ -149,7 +148,6 @@ impl AuditFiles {
         done
     }
 
-    /// Returns the last record in the audit log files.
     pub(super) fn last(&self) -> io::Result<Option<Arc<AuditRecord>>> {
         self.with_tail(|tail| Ok(tail.last.clone()))
     }
@@ -159,7 +157,6 @@ impl AuditFiles {
         *self.lock() = None;
     }
 
-    /// Appends records to the audit log files.
     pub(super) fn append(&self, records: &[Arc<AuditRecord>]) -> io::Result<()> {
         self.with_tail(|tail| {
             records.chunks(MAX_BATCH_SIZE).try_for_each(|batch| self.add(tail, batch))

@@ -59,7 +59,6 @@ impl LeaderIneligibilityReason {
 /// The role of this member in the Raft group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RaftRole {
-    /// This member is the leader.
     Leader,
     /// Another member is the leader.
     #[default]
@@ -88,7 +87,6 @@ pub(crate) struct MemberHealthSample {
 /// The decision on whether this Raft member may run for election, and whether it should resign as leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LeaderEligibilityDecision {
-    /// Whether this member may campaign for leadership.
     pub(crate) may_campaign: bool,
     /// Whether this member should transfer leadership now, because it is an unhealthy leader and another member can take
     /// over.

@@ -58,7 +58,6 @@ pub struct RaftMembershipStatus {
     pub voters: BTreeSet<RaftId>,
     /// The members that only receive the log, with the number of entries that each lags behind.
     pub learners: BTreeMap<RaftId, u64>,
-    /// The node and the address of each member.
     pub addrs: BTreeMap<RaftId, (NodeId, SocketAddr)>,
     /// The voters and learners that have not responded for longer than an election takes; set only on the leader.
     pub silent: BTreeSet<RaftId>,

@@ -31,18 +31,13 @@ use crate::types::{Entry, Raft, Snapshot, TypeConfig, Vote};
 const MAX_FORWARDED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The handler for requests from other Raft members. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("InboundRpcHandler({local:?})")]
 pub struct InboundRpcHandler {
     pub(crate) raft: Raft,
     pub(crate) local: Arc<LocalReplica>,
     pub(crate) space: Arc<DiskSpaceMonitor>,
     pub(crate) leader_contact: Arc<LeaderContact>,
-}
-
-impl std::fmt::Debug for InboundRpcHandler {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "InboundRpcHandler({:?})", self.local)
-    }
 }
 
 /// Tracks two things about inbound Raft messages: when the leader's last message arrived, and the error for the first

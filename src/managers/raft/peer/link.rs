@@ -1,6 +1,5 @@
 //! The gRPC implementation of [`PeerTransport`].
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,15 +33,11 @@ pub fn grpc_transport(env: Env, channels: ManagerChannelPool) -> Arc<dyn PeerTra
     Arc::new(GrpcTransport { env, channels })
 }
 
+#[derive(derive_more::Debug)]
+#[debug("GrpcTransport")]
 struct GrpcTransport {
     env: Env,
     channels: ManagerChannelPool,
-}
-
-impl fmt::Debug for GrpcTransport {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("GrpcTransport")
-    }
 }
 
 macro_rules! raft_client {

@@ -15,7 +15,6 @@
 //! the last one.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Debug};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::ops::RangeInclusive;
@@ -43,6 +42,8 @@ const SEGMENT_SIZE: u64 = 4 << 20;
 const SCAN_BATCH_SIZE: usize = 256;
 
 /// Raft log storage in a series of append-only files (segments).
+#[derive(derive_more::Debug)]
+#[debug("SegmentedLogStorage({dir:?})")]
 pub(crate) struct SegmentedLogStorage {
     dir: PathBuf,
     log: SegmentLogId,
@@ -63,12 +64,6 @@ struct ActiveSegment {
     /// The number of the oldest segment file that is still needed; earlier files are removed after the next disk sync.
     first_needed: u64,
     leftovers: Option<PartialWritesAfterCrash>,
-}
-
-impl Debug for SegmentedLogStorage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SegmentDisk").field("dir", &self.dir).finish_non_exhaustive()
-    }
 }
 
 impl SegmentedLogStorage {

@@ -6,7 +6,6 @@
 //! what the device has.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::fs::File;
 use std::io;
 use std::ops::RangeInclusive;
@@ -19,18 +18,13 @@ use swarm_env::disk::{MAX_RECORD_BYTES, OpenError, RaftLogRecord, RaftLogStorage
 use swarm_env::files;
 
 /// A [`RaftLogStorageBackend`] on sled 0.34.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("SledDisk")]
 pub struct SledLogStorage {
     db: sled::Db,
     log: sled::Tree,
     meta: sled::Tree,
     file: Arc<File>,
-}
-
-impl Debug for SledLogStorage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("SledDisk")
-    }
 }
 
 impl SledLogStorage {

@@ -382,7 +382,6 @@ impl FakeManager {
         }
     }
 
-    /// Receives one message.
     pub(super) async fn receive(&mut self, env: &Env) {
         let message = env.clock.timeout(LONG, self.peer.from.recv()).await;
         match message.expect("the agent is silent").expect("the agent closed the session").kind {

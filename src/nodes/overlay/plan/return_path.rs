@@ -11,7 +11,6 @@ use super::{FIRST_ROUTING_TABLE, KernelNetworkState, LinkOp};
 /// network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RoutingRule {
-    /// The number of the routing table.
     pub(crate) table: u32,
     /// The firewall mark that the routing rule matches under its mask: the overlay network's base address as a number.
     /// This works because a reply packet is marked with an address in that network, namely the gateway address of the
@@ -28,7 +27,6 @@ pub(crate) struct RoutingRule {
 /// came through.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ReturnRoute {
-    /// The number of the routing table.
     pub(crate) table: u32,
     /// The name of the overlay network's bridge, through which the route sends replies.
     pub(crate) bridge: String,

@@ -88,7 +88,6 @@ impl LoadBalancedService {
 pub(super) struct LoadBalancingRule {
     /// The protocol of the connections; `None` for all.
     pub(super) protocol: Option<Protocol>,
-    /// The counter of the service's connections.
     pub(super) counter: String,
     /// Whether connections are assigned round-robin or by a hash of their source address.
     pub(super) balance: BalanceAlgorithm,

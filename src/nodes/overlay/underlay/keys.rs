@@ -17,14 +17,9 @@ const KEY_ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(10);
 const MAX_CLOCK_ROLLBACK_NANOS: u64 = 1_000_000_000;
 
 /// The private WireGuard key of a node.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
+#[debug("TunnelSecret")]
 pub(super) struct WireGuardPrivateKey(pub(super) [u8; 32]);
-
-impl std::fmt::Debug for WireGuardPrivateKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("TunnelSecret")
-    }
-}
 
 impl WireGuardPrivateKey {
     /// Loads the key from a file, or generates and saves one.

@@ -1,7 +1,6 @@
 //! Streaming request and response bodies: each chunk is forwarded as it arrives.
 
 use std::error::Error;
-use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -33,6 +32,8 @@ pub(super) struct RequestBody {
 }
 
 /// The body of a client's request, which can be replayed if the request is retried on another task.
+#[derive(derive_more::Debug)]
+#[debug("ReplayableBody({length:?})")]
 pub(super) struct ReplayableBody {
     state: Mutex<ReplayableBodyState>,
     length: SizeHint,
@@ -63,12 +64,6 @@ struct ReplayableBodyState {
     replay_buffer: Option<Vec<Bytes>>,
     /// Completes when the task is ready for the body (`100 Continue`).
     continue_signal: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
-}
-
-impl fmt::Debug for ReplayableBody {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReplayableBody").field("length", &self.length).finish_non_exhaustive()
-    }
 }
 
 impl ReplayableBody {

@@ -144,7 +144,6 @@ impl ConnectionPool {
     }
 }
 
-/// Returns a connection to a task and whether it was reused.
 pub(super) async fn get_or_connect(
     worker: &WorkerThreadState,
     task: &Backend,
@@ -165,7 +164,6 @@ pub(super) async fn get_or_connect(
     Ok((connection, false))
 }
 
-/// Opens a new connection to an address of a task.
 pub(super) async fn open(
     worker: &WorkerThreadState,
     addr: SocketAddr,

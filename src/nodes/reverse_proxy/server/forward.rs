@@ -469,7 +469,6 @@ fn set_cookie(sticky: &StickyCookie, task: &str) -> Option<HeaderValue> {
     HeaderValue::from_str(&format!("{}={task}{separator}{}", sticky.name, sticky.attributes)).ok()
 }
 
-/// Returns the value of a request's cookie.
 fn cookie_of<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let cookies = headers
         .get_all(COOKIE)

@@ -25,7 +25,6 @@ const HOP_BY_HOP_HEADERS: [&str; 6] =
 /// The values of the `X-Forwarded-*` headers for a client's connection.
 #[derive(Clone, Debug)]
 pub(super) struct ForwardedHeaders {
-    /// The client's address.
     address: HeaderValue,
     /// Whether the connection uses TLS.
     secure: bool,

@@ -1,6 +1,5 @@
 //! Helpers that wait for rare events, such as timeouts, without adding cost to each request.
 
-use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -10,16 +9,11 @@ use std::task::{Context, Poll, Wake, Waker};
 use swarm_env::{Clock, Instant};
 
 /// A timer that is reused for consecutive deadlines. It is reset only after it has expired, or for an earlier deadline.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("LazyTimer")]
 pub(super) struct LazyTimer(Option<(Instant, Sleep)>);
 
 type Sleep = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-impl fmt::Debug for LazyTimer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LazyTimer").finish_non_exhaustive()
-    }
-}
 
 impl LazyTimer {
     /// Completes when the deadline has passed.

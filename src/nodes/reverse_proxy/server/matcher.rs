@@ -59,7 +59,6 @@ pub(super) struct CompiledRoute {
 /// The properties of a request that a rule is matched against.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MatchInput<'a> {
-    /// The request's head.
     pub(super) head: &'a Parts,
     /// The request's host, as [`normalize::normalize_host`] returns it.
     pub(super) host: &'a str,

@@ -132,7 +132,6 @@ impl Backend {
         self.connection_pools.iter().for_each(ConnectionPool::close);
     }
 
-    /// Whether the task was removed from the pool.
     pub(super) fn is_removed(&self) -> bool {
         self.removed.load(Ordering::SeqCst)
     }

@@ -21,7 +21,6 @@ use crate::{
 /// The engine's ids of a task's containers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ContainerIds {
-    /// The task's main container.
     pub(super) main: Option<String>,
     /// The engine's IDs of a task's pause, init and sidecar containers, each with the container's name within the task.
     pub(super) auxiliaries: Vec<(String, String)>,

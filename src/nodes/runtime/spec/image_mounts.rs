@@ -11,7 +11,6 @@ use super::subpaths::mount_point;
 /// A mount of the files of a cluster image in one container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImageMount {
-    /// The image whose files are mounted.
     pub image: ClusterImageReference,
     /// The file or directory of the image that is mounted; empty for the whole image.
     pub subpath: String,

@@ -49,7 +49,6 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl DigestCaches {
-    /// Returns the cache of a volume. A new one gets the given hash key.
     pub(crate) fn of(&self, volume: &str, hash_key: [u8; 32]) -> VolumeDigestCache {
         let new = || VolumeDigestCache { hash_key, directories: Arc::default() };
         locked(&self.0).entry(volume.to_owned()).or_insert_with(new).clone()

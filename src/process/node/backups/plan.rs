@@ -98,7 +98,6 @@ pub(super) fn prefix(node: NodeId) -> String {
     format!("swarm-{node}-")
 }
 
-/// The file name of a backup.
 pub(super) fn name(node: NodeId, at: Timestamp) -> String {
     let text: String = at.to_string().chars().take(19).filter(|it| *it != ':').collect();
     format!("{}{text}Z{SUFFIX}", prefix(node))

@@ -10,7 +10,8 @@ use swarm_env::{AsyncTaskScope, Env};
 use swarm_leader::{DialManager, LeaseSender, LeaseTable, LeaseTransport};
 
 /// A manager's connections to the other managers, except Raft's own.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ManagerPeerConnections({leases:?})")]
 pub struct ManagerPeerConnections {
     /// The intervals and timeouts that all services share.
     pub timing: Timing,
@@ -18,12 +19,6 @@ pub struct ManagerPeerConnections {
     pub leases: Arc<dyn LeaseTransport>,
     /// Opens connections to other managers for streaming task logs.
     pub dial: DialManager,
-}
-
-impl std::fmt::Debug for ManagerPeerConnections {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ManagerLinks").field("leases", &self.leases).finish_non_exhaustive()
-    }
 }
 
 /// The manager's services that other nodes call.

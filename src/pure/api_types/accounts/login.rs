@@ -30,7 +30,6 @@ pub struct LoginRequest {
 #[serde(rename_all = "PascalCase")]
 #[expect(missing_debug_implementations, reason = "may hold a secret")]
 pub struct LoginResponse {
-    /// The name of the account.
     pub name: String,
     /// The secret that the dashboard's web page must send in addition to its session cookie.
     pub page: String,

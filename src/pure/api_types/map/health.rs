@@ -50,7 +50,6 @@ pub struct AbbreviatedNames {
     pub first: Vec<String>,
 }
 
-/// The health of one object.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct HealthIndicator {

@@ -77,7 +77,6 @@ pub struct DeploySummary {
     pub reason: String,
     /// Whether the deployment's client has not made all its changes yet.
     pub is_applying: bool,
-    /// Whether the history has the deployment's stack files.
     pub has_files: bool,
 }
 

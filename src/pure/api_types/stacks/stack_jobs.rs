@@ -242,19 +242,13 @@ impl StackJobEvent {
 }
 
 /// The work on a stack that a manager hands to a sandboxed process, which runs the command line's code.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
+#[debug("StackJob({stack:?})")]
 pub struct StackJob {
     pub stack: String,
     pub operation: StackJobOperation,
 }
 
-impl std::fmt::Debug for StackJob {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("StackJob").field("stack", &self.stack).finish_non_exhaustive()
-    }
-}
-
-/// What a stack job does.
 #[derive(Clone, Serialize, Deserialize)]
 #[expect(missing_debug_implementations, reason = "may hold a secret")]
 pub enum StackJobOperation {

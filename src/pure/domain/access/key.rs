@@ -145,13 +145,9 @@ pub enum AuthenticationError {
     Expired {
         /// The kind of credential that expired: `certificate`, `token` or `login`.
         what: &'static str,
-        /// The name of the account whose credential has expired.
         account: String,
-        /// When the credential expired.
         until: Timestamp,
-        /// The time at which the expired credential was checked.
         now: Timestamp,
-        /// Advice on how to get a new key.
         next: String,
     },
     /// An identity provider's token failed validation.
@@ -162,12 +158,7 @@ pub enum AuthenticationError {
         "{provider} authenticated {name}, but no grant matches: add one with `swarm grant \
          {provider} viewer --claim NAME=VALUE` on a manager"
     )]
-    Unmatched {
-        /// The display name of the identity.
-        name: String,
-        /// The name of the identity provider that authenticated the caller.
-        provider: String,
-    },
+    Unmatched { name: String, provider: String },
     /// An admin has disabled the account.
     #[error("the account {0} is disabled: enable it with `swarm user enable {0}` on a manager")]
     Disabled(String),

@@ -326,7 +326,6 @@ impl FederatedIdentity {
 }
 
 impl AccessSpec {
-    /// Finds a provider by name.
     pub fn provider(&self, name: &str) -> Result<&IdentityProvider, String> {
         let found = self.providers.iter().find(|it| it.name == name);
         found.ok_or_else(|| {

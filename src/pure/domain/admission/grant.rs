@@ -1,6 +1,5 @@
 //! A permission of a service policy in its command-line syntax: `docker-socket`, `bind-mount=/srv`.
 
-use std::fmt;
 use std::str::FromStr;
 
 use super::{CAPABILITIES_DEFAULT, SpecPolicy, normalise};
@@ -42,24 +41,32 @@ const CAPABILITIES_NON_DEFAULT: [&str; 27] = [
 const MAX_NAME: usize = 128;
 
 /// A host privilege that the service policy can permit, such as a bind mount, a capability or host networking.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum Grant {
     /// Every host privilege that a service can request.
+    #[display("everything")]
     Everything,
     /// Mounts of sockets of container engines and of this daemon.
+    #[display("docker-socket")]
     DockerSocket,
+    #[display("host-network")]
     HostNetwork,
     /// Seccomp, AppArmor or SELinux switched off or replaced.
+    #[display("unconfined")]
     Unconfined,
     /// Mounts of a path of the host and of everything below it; `:ro` at the end permits only
     /// read-only mounts.
+    #[display("bind-mount={_0}")]
     BindMount(String),
     /// A Linux capability that services may add.
+    #[display("capability={_0}")]
     Capability(String),
     /// A kernel parameter, or with `*` at the end all parameters that begin with the text before
     /// it.
+    #[display("sysctl={_0}")]
     Sysctl(String),
     /// A device of the host, a directory with everything below it, or a kind of CDI device.
+    #[display("device={_0}")]
     Device(String),
 }
 
@@ -131,21 +138,6 @@ impl FromStr for Grant {
                 "{text:?}: docker-socket, host-network, unconfined, bind-mount=PATH[:ro], \
                  capability=NAME, sysctl=NAME, device=PATH or everything is expected"
             )),
-        }
-    }
-}
-
-impl fmt::Display for Grant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Everything => f.write_str("everything"),
-            Self::DockerSocket => f.write_str("docker-socket"),
-            Self::HostNetwork => f.write_str("host-network"),
-            Self::Unconfined => f.write_str("unconfined"),
-            Self::BindMount(path) => write!(f, "bind-mount={path}"),
-            Self::Capability(name) => write!(f, "capability={name}"),
-            Self::Sysctl(name) => write!(f, "sysctl={name}"),
-            Self::Device(path) => write!(f, "device={path}"),
         }
     }
 }

@@ -36,7 +36,6 @@ impl<'a> BackupServiceSelector<'a> {
 /// Identifies a container of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskContainerName {
-    /// The ID of the task that the container belongs to.
     pub task: TaskId,
     /// The sidecar's name; `None` for the task's main container.
     pub sidecar: Option<String>,

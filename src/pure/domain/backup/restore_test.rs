@@ -67,7 +67,6 @@ impl fmt::Display for Verification<'_> {
 pub struct RestoreTestStatus {
     /// The file name of the newest backup that has passed or failed; empty if none has.
     pub backup: String,
-    /// The result of that backup.
     pub result: Option<RestoreTest>,
     /// Why the last test could not run; empty if it ran.
     pub skipped: String,

@@ -79,7 +79,6 @@ pub enum AcmeStep {
     Order {
         /// The certificate's names, sorted.
         names: Vec<String>,
-        /// The certificate that the new one replaces.
         replaces: Option<SecretId>,
     },
     /// Remove secrets that are no longer needed.
@@ -89,7 +88,6 @@ pub enum AcmeStep {
 /// The next certificate management step, and when to plan again if nothing changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NextAcmeStep {
-    /// The next step, if there is one now.
     pub step: Option<AcmeStep>,
     /// When the next certificate management step may be due; `None` if only a change of the cluster state can make a step
     /// necessary.
@@ -99,7 +97,6 @@ pub struct NextAcmeStep {
 /// The certificate status of a route's host names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateState {
-    /// The route's host names.
     pub names: Vec<String>,
     /// The earliest expiry of the names' certificates; `None` if a name has no certificate.
     pub until: Option<Timestamp>,
@@ -112,7 +109,6 @@ pub struct CertificateState {
 pub enum CertificateProgress {
     /// No new certificate is needed yet.
     Done,
-    /// The certificate is being ordered, or is about to be.
     Ordering,
     /// The certificate cannot be ordered, for the given reason.
     Declined(String),

@@ -11,7 +11,6 @@ use crate::{Secret, SecretId, Timestamp};
 /// The metadata of a TLS certificate that the reverse proxy serves. It does not include the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProxyCertificateInfo {
-    /// The secret that holds the certificate.
     pub secret: SecretId,
     /// The host names that the certificate covers, in lower case; may be wildcards.
     pub names: Vec<String>,

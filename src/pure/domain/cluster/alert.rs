@@ -74,9 +74,7 @@ pub enum AlertMetric {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AlertSubject {
-    /// The alert is about a node.
     Node,
-    /// The alert is about a service.
     Service,
 }
 
@@ -99,7 +97,6 @@ pub struct AlertKey {
     pub alert: String,
     /// The metric that the alert watches.
     pub measure: AlertMetric,
-    /// The kind of object that the alert is about.
     pub kind: AlertSubject,
     /// The id of the node or service.
     #[serde(rename = "ID")]

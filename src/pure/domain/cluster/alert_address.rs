@@ -2,8 +2,6 @@
 //!
 //! An address is a credential. No error of this module quotes any part of it, and neither does `Debug`.
 
-use std::fmt;
-
 use http::Uri;
 
 use crate::text::search::replace_words;
@@ -81,19 +79,14 @@ pub enum AlertProtocol {
 }
 
 /// A parsed address.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("AlertAddress({protocol:?})")]
 pub struct AlertAddress {
     pub protocol: AlertProtocol,
     /// The URL without the format's prefix and the login.
     pub uri: Uri,
     /// The decoded user name and password.
     pub login: Option<(String, String)>,
-}
-
-impl fmt::Debug for AlertAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AlertAddress").field("protocol", &self.protocol).finish_non_exhaustive()
-    }
 }
 
 impl AlertAddress {

@@ -1,7 +1,6 @@
 //! The unlock key, which decrypts the data of locked managers, and the rules for changing it. The
 //! daemon does the encryption.
 
-use std::fmt;
 use std::str::FromStr;
 
 use super::EncryptionSpec;
@@ -11,7 +10,8 @@ use crate::text::base64;
 const PREFIX: &str = "SWMKEY-1-";
 
 /// The autolock key, which protects the data on the managers' disks. `Debug` does not show the key.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("UnlockKey(hidden)")]
 pub struct UnlockKey([u8; 32]);
 
 /// The error for a string that is not an unlock key.
@@ -41,12 +41,6 @@ impl UnlockKey {
     /// The key as text for users (Docker's form: base 64 without padding).
     pub fn text(&self) -> String {
         format!("{PREFIX}{}", base64::encode(&self.0).trim_end_matches('='))
-    }
-}
-
-impl fmt::Debug for UnlockKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("UnlockKey(hidden)")
     }
 }
 

@@ -74,7 +74,8 @@ impl fmt::Debug for ContentDigest {
 }
 
 /// Computes the [`ContentDigest`] of content that arrives in pieces.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ContentHasher")]
 pub struct ContentHasher(ring::digest::Context);
 
 impl ContentHasher {
@@ -94,12 +95,6 @@ impl ContentHasher {
 impl Default for ContentHasher {
     fn default() -> Self {
         Self(ring::digest::Context::new(&ring::digest::SHA256))
-    }
-}
-
-impl fmt::Debug for ContentHasher {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ContentHasher").finish_non_exhaustive()
     }
 }
 

@@ -63,7 +63,6 @@ impl ImageRepository {
         self.0.split_once('/').map(|(first, _)| first)
     }
 
-    /// Returns the repository as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -137,7 +137,6 @@ pub enum CsiCall {
     /// `ControllerUnpublishVolume`, if the plugin has it.
     Detach(AttachmentCall),
     CreateSnapshot {
-        /// The plugin's ID for the volume.
         volume_id: String,
         /// The name by which the plugin recognises a repeated call.
         name: String,
@@ -229,7 +228,6 @@ pub enum CsiResponse {
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ProvisionedVolume {
-    /// The plugin's ID for the volume.
     #[serde(rename = "VolumeID")]
     pub volume_id: String,
     /// The size of the volume; 0 if it is unknown.
@@ -267,7 +265,6 @@ impl ProvisionedVolume {
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ProvisionedSnapshot {
-    /// The plugin's ID for the snapshot.
     #[serde(rename = "SnapshotID")]
     pub snapshot_id: String,
     /// The minimum size of a volume that is created from the snapshot; 0 if it is unknown.

@@ -16,7 +16,6 @@ pub struct StorageClass {
     pub driver: String,
     /// The plugin's parameters.
     pub driver_opts: Labels,
-    /// The secrets that the plugin gets.
     pub secrets: Vec<VolumeSecret>,
     pub mount_volume: FileSystemOptions,
 }

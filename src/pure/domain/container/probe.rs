@@ -93,7 +93,6 @@ pub enum ProbeHandler {
     Http {
         /// Whether to use TLS. The certificate is not verified.
         tls: bool,
-        /// The container's port.
         port: u16,
         /// The path, with the query.
         path: String,
@@ -102,7 +101,6 @@ pub enum ProbeHandler {
     Tcp(u16),
     /// A request of the gRPC health checking protocol.
     Grpc {
-        /// The container's port.
         port: u16,
         /// The gRPC service to check; empty for the whole server.
         service: String,

@@ -9,7 +9,6 @@ pub enum LabelTarget {
     /// A volume, or the volume options of a mount.
     Volume,
     Node,
-    /// The label is set on the cluster object.
     Cluster,
     Network,
     Secret,

@@ -17,7 +17,6 @@ struct NamedService<'a> {
     networks: BTreeMap<&'a str, Vec<(String, NameKind)>>,
 }
 
-/// A service that has a name, with the network in which it has it.
 type Owner<'a> = NameOwner<'a, (&'a ServiceSpec, &'a str)>;
 
 /// The names that services of several stacks have.

@@ -18,11 +18,8 @@ use crate::{Labels, NetworkId, NodeId, ServiceId, TaskId};
 /// omits the fields that DNS does not need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointSet {
-    /// The network on which the service has these endpoints.
     pub network: NetworkId,
-    /// The service whose tasks are the endpoints in this set.
     pub service: ServiceId,
-    /// The service's name.
     pub name: String,
     /// The service's stack, which is empty if it has none. `None` from a manager of version 0.7: see [`Self::stack`].
     pub stack: Option<String>,
@@ -106,7 +103,6 @@ pub struct VipPortMapping {
     pub protocol: Protocol,
     /// The port of the virtual IP.
     pub port: u16,
-    /// The container's port.
     pub target_port: u16,
 }
 
@@ -217,9 +213,7 @@ impl BalanceAlgorithm {
 /// instead of the whole set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointsChange {
-    /// The network of the endpoint set that this update changes.
     pub network: NetworkId,
-    /// The service whose endpoints this update changes.
     pub service: ServiceId,
     /// Tasks that are new or changed.
     pub put: Vec<Endpoint>,
@@ -235,7 +229,6 @@ pub struct EndpointsChange {
     reason = "one per field of the message that older agents read"
 )]
 pub struct Endpoint {
-    /// The ID of the task that this endpoint belongs to.
     pub task: TaskId,
     /// The replica slot of the task that this endpoint belongs to.
     pub slot: Slot,

@@ -12,7 +12,20 @@ use crate::ClusterId;
 const PREFIX_MIN: u8 = 16;
 
 /// An IPv6 subnet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Serialize,
+    Deserialize,
+    derive_more::Display,
+)]
+#[display("{base}/{prefix}")]
 pub struct Subnet6 {
     /// The first address of the IPv6 subnet.
     pub base: Ipv6Addr,
@@ -20,7 +33,6 @@ pub struct Subnet6 {
     pub prefix: u8,
 }
 
-/// The subnets of a dual-stack network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DualStackSubnets {
     /// The IPv4 subnet from which addresses are allocated.
@@ -125,12 +137,6 @@ impl std::str::FromStr for Subnet6 {
             ));
         }
         Ok(Self { base, prefix })
-    }
-}
-
-impl std::fmt::Display for Subnet6 {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.base, self.prefix)
     }
 }
 

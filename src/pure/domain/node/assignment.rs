@@ -31,7 +31,6 @@ pub struct AssignmentSet {
 /// The key of an item in a node's assignment set. The variants are in the order of their numbers on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AssignmentItemKey {
-    /// A task of this node.
     Task(TaskId),
     /// A version of a service's spec that a task of this node runs.
     SpecVersion(ServiceId, VersionNumber),
@@ -45,7 +44,6 @@ pub enum AssignmentItemKey {
     NetworkNode(NetworkId, NodeId),
     /// A node of the cluster, this one included.
     Peer(NodeId),
-    /// The endpoints of a service in a network of this node.
     Endpoints(NetworkId, ServiceId),
     /// The lease of a volume whose current copy or standby copy is on this node.
     VolumeLease(ClaimId),
@@ -54,7 +52,6 @@ pub enum AssignmentItemKey {
 /// An object that a node's agent needs, such as a task, secret or network: one item of the node's assignment set.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AssignmentItem {
-    /// A task of this node.
     Task(Arc<Task>),
     /// A version of a service's spec that a task of this node runs.
     SpecVersion(Arc<SpecVersion>),
@@ -187,7 +184,6 @@ impl AssignmentSet {
         self.items.range(first..=last).map(|(_, item)| item)
     }
 
-    /// The tasks of the node.
     pub fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
         let [first, last] = [TaskId::MIN, TaskId::MAX].map(AssignmentItemKey::Task);
         self.between(first, last).filter_map(|item| match item {
@@ -290,7 +286,6 @@ impl AssignmentSet {
         }
     }
 
-    /// The overlay peers of this node.
     pub fn peers(&self) -> impl Iterator<Item = &Arc<OverlayPeer>> {
         let [first, last] = [NodeId::MIN, NodeId::MAX].map(AssignmentItemKey::Peer);
         self.between(first, last).filter_map(|item| match item {

@@ -1,7 +1,6 @@
 //! The devices of a node that the planner assigns to tasks, and the rule for when two names mean the same hardware.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,8 +11,9 @@ use crate::container::resources::{GenericResource, Reservations, Resources};
 pub const MAX_NODE_DEVICES: usize = 512;
 
 /// One name under which a node offers hardware. A GPU usually has several: its index, its UUID, and `all`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, derive_more::Display)]
 #[serde(rename_all = "PascalCase")]
+#[display("{kind}={name}")]
 pub struct Device {
     /// The mechanism through which the engine offers the device.
     pub source: DeviceSource,
@@ -51,7 +51,6 @@ pub struct AssignedDevice {
 /// A device of a node, with the task that holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldDevice {
-    /// The ID of the task that holds the device.
     #[serde(rename = "TaskID")]
     pub task_id: String,
     /// The device under the name by which it was assigned.
@@ -78,12 +77,6 @@ impl Device {
     /// Whether this is the CDI name for every device of its kind.
     pub fn is_all(&self) -> bool {
         self.source == DeviceSource::Cdi && self.name == ALL_DEVICES
-    }
-}
-
-impl fmt::Display for Device {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}", self.kind, self.name)
     }
 }
 

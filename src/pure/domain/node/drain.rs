@@ -28,7 +28,6 @@ pub enum TaskRelocationOutcome {
     Stops,
     /// The task is replaced on another node.
     Moves,
-    /// The task starts on the updated node.
     Starts,
     /// The task is a standalone container, which no drain stops.
     Stays,
@@ -51,7 +50,6 @@ pub fn replacement_failure<'a>(attempts: &[(TaskState, &'a str)]) -> Option<&'a 
 /// The number of managers in a cluster, and how many of them remain reachable without one particular manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemainingManagerCounts {
-    /// The number of all managers.
     pub total: usize,
     /// The number of reachable managers other than the drained one.
     pub reachable_others: usize,

@@ -19,7 +19,6 @@ pub struct ReplacementHold {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SilentNodeProbe {
-    /// The node that was probed.
     pub node: NodeId,
     /// A network in which that node has tasks.
     pub network: NetworkId,

@@ -11,7 +11,6 @@ use crate::cluster_image::reference::{digest_of_engine_name, engine_image_name};
 #[derive(Clone, Debug, PartialEq, Eq, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct StoredImage {
-    /// The Docker Engine's ID of the image.
     pub id: String,
     /// The image's tags; absent if a newer image has taken them.
     pub repo_tags: Option<Vec<String>>,

@@ -130,7 +130,6 @@ pub struct RouteTraffic {
 }
 
 impl RouteTraffic {
-    /// The number of requests.
     pub fn requests(&self) -> u64 {
         self.statuses.iter().sum()
     }
@@ -196,7 +195,6 @@ impl Disk {
 pub struct DirectoryDiskSpace {
     /// What the node keeps in the directory.
     pub kind: DataDirectoryKind,
-    /// The path of the directory on the node.
     pub path: String,
     /// The size and free space of the directory's file system.
     pub disk: Disk,
@@ -219,7 +217,6 @@ pub enum DataDirectoryKind {
 pub struct UsageTotals {
     /// The service's name.
     pub service: String,
-    /// The service's labels.
     pub labels: Labels,
     /// Time on CPUs, in nanoseconds.
     pub cpu: u64,
@@ -291,7 +288,6 @@ pub struct UsageQuery {
 /// Selects the metrics that a usage query returns, such as the resource usage of tasks or the requests of each route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum UsageReportKind {
-    /// The usage of nodes and tasks.
     #[default]
     Tasks,
     /// The usage of nodes, and the connections that they forward to services.
@@ -299,7 +295,6 @@ pub enum UsageReportKind {
     ServiceTotals,
     /// The connections between services.
     Connections,
-    /// The requests of each route.
     Routes,
     /// The packets that the network policy has denied.
     Refusals,

@@ -1,6 +1,5 @@
 //! Canary services, which receive a percentage of another service's traffic to test a new version.
 
-use std::fmt;
 use std::str::FromStr;
 
 use super::{PoolMember, RouteDiagnostic, RouteTable};
@@ -10,7 +9,8 @@ use crate::{Labels, ServiceSpec};
 pub const CANARY: &str = crate::labels::ROUTE_CANARY;
 
 /// A parsed canary label: the primary service and the canary's share of its traffic.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{of} {percent}%")]
 pub struct Canary {
     /// The primary service, whose traffic the canary shares.
     pub of: String,
@@ -38,12 +38,6 @@ impl FromStr for Canary {
             "the canary label must name a service and a share of its traffic, such as api 10%",
         )?;
         Ok(Self { of: of.trim().to_owned(), percent: percent(share)? })
-    }
-}
-
-impl fmt::Display for Canary {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}%", self.of, self.percent)
     }
 }
 

@@ -4,7 +4,6 @@
 //! use up the budget, but are not held back by it.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::str::FromStr;
 
 use crate::labels::{DISRUPTION_MAX_UNAVAILABLE, DISRUPTION_MIN_AVAILABLE, DISRUPTION_UNREADY};
@@ -32,11 +31,13 @@ pub enum DisruptionLimit {
 }
 
 /// A number of replicas, or a percentage of a service's desired replicas.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, derive_more::Display)]
 pub enum ReplicaCountOrPercent {
     /// A fixed number of replicas.
+    #[display("{_0}")]
     Count(u64),
     /// A percentage of the desired replicas, rounded up to whole replicas.
+    #[display("{_0}%")]
     Percent(u64),
 }
 
@@ -70,15 +71,6 @@ impl FromStr for ReplicaCountOrPercent {
             None => text.parse().ok().map(Self::Count),
         };
         amount.ok_or_else(|| format!("{text:?} is neither a number nor a percentage up to 100%"))
-    }
-}
-
-impl fmt::Display for ReplicaCountOrPercent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Count(count) => write!(f, "{count}"),
-            Self::Percent(percent) => write!(f, "{percent}%"),
-        }
     }
 }
 

@@ -109,7 +109,6 @@ impl InstanceHealth {
     }
 }
 
-/// The health check of an instance of an external service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalInstanceHealthCheck {
     /// The action that must succeed.

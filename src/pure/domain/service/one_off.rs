@@ -4,8 +4,6 @@
 //! for every other task. Its labels name the replica that it copies (the *template*) and the manager that serves the
 //! client. That manager starts the task once the client is attached, and removes the service afterwards.
 
-use std::fmt;
-
 use serde_json::Value;
 
 use super::placement::Constraint;
@@ -24,18 +22,13 @@ const MAX_NAME_PREFIX: usize = 50;
 const NAME_SUFFIX_LENGTH: usize = 8;
 
 /// The replica of a service whose settings, network policy identity and volumes a one-off task uses.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{service}.{slot}")]
 pub struct OneOffTemplate {
     /// The name of the service whose settings the one-off task uses.
     pub service: String,
     /// The slot of the replica whose settings and volumes the one-off task uses.
     pub slot: Slot,
-}
-
-impl fmt::Display for OneOffTemplate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.service, self.slot)
-    }
 }
 
 /// The command of a one-off task, and the container settings that the user overrides for it.

@@ -154,7 +154,6 @@ enum ConstraintKey {
     Service,
     /// A label that users give to the node; label names are case-sensitive.
     NodeLabel(String),
-    /// A label of the node's engine.
     EngineLabel(String),
     /// The constraint names a node attribute that does not exist.
     Unknown,

@@ -55,7 +55,6 @@ impl Service {
         self
     }
 
-    /// The node to which a slot is being moved.
     pub fn moves_to(&self, slot: Slot) -> Option<NodeId> {
         self.slot_commands.iter().find(|command| command.slot == slot)?.to
     }

@@ -37,7 +37,6 @@ impl ReplicaOrderingPolicy {
         }
     }
 
-    /// Writes the policy to a service's labels.
     pub fn write(self, labels: &mut Labels) {
         labels.insert(STATEFUL.to_owned(), self.as_str().to_owned());
     }

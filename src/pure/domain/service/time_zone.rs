@@ -51,7 +51,6 @@ impl FromStr for TimeZoneName {
 }
 
 impl TimeZoneName {
-    /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -31,7 +31,6 @@ pub struct DeployRecord {
     pub finished_at: Option<Timestamp>,
     /// What started the deployment.
     pub source: DeploySource,
-    /// The stack files that were deployed.
     pub files: RecordedFiles,
     /// The stack's services as the deployment specified them.
     pub snapshot: RecordedSnapshot,
@@ -176,7 +175,6 @@ pub enum RecordedFiles {
     Absent,
     /// The files exceeded the size limit, and were not stored.
     TooLarge,
-    /// The files are stored in the content object with this ID.
     Stored(StackContentId),
 }
 
@@ -222,7 +220,6 @@ pub enum DeployProgress {
         /// The client's error message.
         reason: String,
     },
-    /// The deployment has failed.
     Failed {
         /// The client's error message.
         reason: String,

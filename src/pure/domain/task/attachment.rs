@@ -53,7 +53,6 @@ pub struct AttachmentAddress {
     pub requested_network: String,
     /// The network's name.
     pub network: String,
-    /// The container's address in the network.
     pub addr: Ipv4Addr,
     /// The container's gateway: the address that the container's node has in the network.
     pub gateway: Ipv4Addr,

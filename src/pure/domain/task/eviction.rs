@@ -7,11 +7,9 @@ use crate::ServiceId;
 pub enum EvictionReason {
     /// A task of the given service, which has a higher priority, needed the task's resources.
     Preempted(ServiceId),
-    /// The task's node was drained.
     NodeDrained,
     /// The task's node was unreachable.
     NodeDown,
-    /// The task's node was removed from the cluster.
     NodeRemoved,
     /// The task's node no longer met the service's placement rules, such as its constraints.
     PlacementRules,

@@ -8,7 +8,6 @@ use std::fmt;
 pub enum CommandHost {
     /// The node whose daemon has responded.
     ThisNode,
-    /// The node that the message is about.
     ThatNode,
     AnyManager,
     OtherManager,

@@ -29,7 +29,6 @@ pub struct VolumeClaim {
     pub slot: Slot,
     /// The volume's name as the service's spec has it, possibly with templates.
     pub source: String,
-    /// The node that holds the volume.
     pub node: NodeId,
     /// The node's host name, kept in case the node is removed.
     pub host: String,
@@ -103,7 +102,6 @@ pub enum VolumeExistenceCertainty {
 /// An outdated copy of a volume: one that used to be the current copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SupersededCopy {
-    /// The node that holds the copy.
     pub node: NodeId,
     /// The ID of the data that the outdated copy holds, if known.
     pub data_set: Option<VolumeDataSetId>,
@@ -127,7 +125,6 @@ pub struct VolumeMaintenance {
 pub enum MaintenanceOperation {
     /// The volume is being moved: its last changes are being copied to the new node.
     Move {
-        /// The node that gets the volume.
         to: NodeId,
         /// The bandwidth limit in bytes per second; 0 means unlimited.
         rate: u64,

@@ -94,9 +94,7 @@ impl TryFrom<String> for VolumeDataSetId {
 /// A volume that a task mounts and whose data the cluster tracks, as sent to the task's node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskVolume {
-    /// The volume's name on the node.
     pub name: String,
-    /// The ID of the data that the volume holds.
     pub data_set: VolumeDataSetId,
     /// Whether a task has used the volume on this node, so that the node must not create an empty one in its place.
     pub must_exist: bool,

@@ -66,7 +66,6 @@ impl VolumeOperationRecord {
     }
 }
 
-/// What an operation does with a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum VolumeOperationKind {

@@ -84,7 +84,6 @@ fn without_problem(state: &State, service: &Service, behind: Option<&ServiceHeal
     Indicator::new(level, label)
 }
 
-/// Returns the health of each stack that has a service or an alarm.
 pub(super) fn of_stacks(
     state: &State,
     raised: &[RaisedAlarm],

@@ -25,7 +25,6 @@ pub struct Reason {
     pub text: String,
 }
 
-/// What a reason is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReasonKind {
     /// Tasks or external instances do not run.

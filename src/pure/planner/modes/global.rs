@@ -68,7 +68,6 @@ fn fill(
     }
 }
 
-/// Whether a node gets a task of a global service now.
 pub(crate) fn qualifies(
     pass: &PlanningPass<'_>,
     node: &Node,

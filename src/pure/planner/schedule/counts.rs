@@ -44,7 +44,6 @@ pub(super) struct ServiceTaskCounts {
 
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct ServiceTasksOnNode {
-    /// The number of the service's live tasks on the node.
     live: u32,
     /// Two counts of the service's live tasks on the node: those with an up-to-date spec, and those with an outdated one.
     kinds: [u32; 2],

@@ -21,13 +21,11 @@ pub(super) struct NodeScoringInput {
     pub(super) has_shortage: bool,
     /// The number of soft constraints that the node does not satisfy.
     pub(super) unmet: u32,
-    /// The number of the service's tasks on the node.
     pub(super) of_service: u32,
     /// Whether other nodes have prefetched the task's cluster images, and this one has not.
     pub(super) lacks_images: bool,
     /// The percentage of the node's CPU or memory capacity that is reserved or in use.
     pub(super) load: u32,
-    /// The number of all tasks on the node.
     pub(super) tasks: u32,
 }
 

@@ -1,6 +1,5 @@
 //! Pauses a failed update or rolls it back, as its policy says, and records why.
 
-use std::fmt;
 use std::sync::Arc;
 
 use swarm_domain::network::rule::{LABEL_RULES, copy_rules_label};
@@ -20,7 +19,8 @@ use crate::update::update_slots::policy;
 const MAX_REASON_LENGTH: usize = 300;
 
 /// Why an update stops. It is displayed as the end of Docker's message, such as `due to failure of task …`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("due to {text}")]
 pub(crate) struct Failure {
     cause: UpdateFailure,
     text: String,
@@ -54,12 +54,6 @@ impl Failure {
     /// Stores the failure in the update's status, unless that has an earlier one.
     pub(super) fn record(&self, pass: &PlanningPass<'_>, plan: &mut ServicePlan) {
         edit_cause(pass, plan, |it| _ = it.failure.get_or_insert_with(|| self.cause.clone()));
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "due to {}", self.text)
     }
 }
 

@@ -126,7 +126,6 @@ impl NetworkWideAssignments {
         AssignmentSection::of(key).find(|it| self.has(*it))?.item(&self.index, key)
     }
 
-    /// The number of networks that the node is in.
     pub fn network_count(&self) -> usize {
         self.membership.networks.len()
     }
@@ -166,7 +165,6 @@ impl AssignmentSection {
         sections.into_iter().flatten()
     }
 
-    /// Looks up an item by one of this section's keys.
     fn item(self, index: &SharedItems, key: &AssignmentItemKey) -> Option<AssignmentItem> {
         let item = match *key {
             AssignmentItemKey::Task(_)

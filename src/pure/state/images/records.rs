@@ -22,7 +22,6 @@ impl ClusterImagePlatforms {
 }
 
 impl State {
-    /// Looks up a cluster image by its repository and digest.
     pub fn cluster_image(
         &self,
         repository: &ImageRepository,

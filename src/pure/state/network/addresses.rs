@@ -7,7 +7,6 @@ use swarm_domain::{NetworkId, NodeId, ServiceId, TaskId};
 
 use crate::State;
 
-/// The owner of an address on a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IpAddressOwner {
     /// The IP address belongs to a task that has not ended.

@@ -48,7 +48,6 @@ impl State {
         rules
     }
 
-    /// Finds the service that a rule names.
     pub fn rule_service(&self, name: &str) -> Result<&Service, String> {
         if let Some(service) = self.service_named(name).filter(|it| !it.removing) {
             return Ok(service);

@@ -92,7 +92,6 @@ impl State {
         self.conflicts_with(&port).map(|(service, _)| service).next()
     }
 
-    /// The ports that conflict with a port, each with the service that holds it.
     fn conflicts_with<'a>(
         &'a self,
         port: &PortConfig,

@@ -28,7 +28,6 @@ struct EssentialHost {
     node: NodeId,
     network: NetworkId,
     silent_since: Timestamp,
-    /// The services of those tasks.
     services: BTreeSet<ServiceId>,
     /// The nodes whose probes get no response in this network.
     unreached_from: BTreeSet<NodeId>,

@@ -42,7 +42,6 @@ pub struct ResourceRequests {
 }
 
 impl ResourceRequests {
-    /// The resource requests of each task of a spec.
     pub fn of<'a>(spec: &'a ServiceSpec) -> Self {
         let template = &spec.task_template;
         let reserved = |it: &'a Option<ResourceRequirements>| it.as_ref()?.reservations.as_ref();
@@ -69,7 +68,6 @@ impl ResourceRequests {
         }
     }
 
-    /// Returns the resources of a task that has these requests and holds the given devices.
     pub fn holding(&self, devices: &[AssignedDevice]) -> Cow<'_, Self> {
         if devices.is_empty() {
             return Cow::Borrowed(self);
@@ -151,7 +149,6 @@ pub struct NodeAllocation {
 }
 
 impl NodeAllocation {
-    /// Returns the devices that the node's tasks hold.
     pub fn devices(&self) -> &[Device] {
         &self.devices
     }

@@ -1,6 +1,5 @@
 //! Finds the times at which a service was deployed or updated, which charts mark on their time axes.
 
-use std::fmt;
 use std::time::Duration;
 
 use swarm_domain::node::usage::series::UsagePoint;
@@ -14,27 +13,20 @@ use crate::State;
 const MAX_START_DELAY: Duration = Duration::from_secs(120);
 
 /// A deployment or update of a service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub enum ServiceChange {
     /// The deployment of the service's stack with this number has created or updated the service.
+    #[display("Deploy {_0}")]
     Deploy(DeployNumber),
     /// The service was created without a deployment.
+    #[display("Created")]
     Creation,
     /// The service was updated to this spec version without a deployment.
+    #[display("Update to version {_0}")]
     Update(VersionNumber),
     /// The service began to return to its previous spec.
+    #[display("Rollback")]
     Rollback,
-}
-
-impl fmt::Display for ServiceChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Deploy(number) => write!(f, "Deploy {number}"),
-            Self::Creation => f.write_str("Created"),
-            Self::Update(version) => write!(f, "Update to version {version}"),
-            Self::Rollback => f.write_str("Rollback"),
-        }
-    }
 }
 
 impl State {

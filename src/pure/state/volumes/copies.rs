@@ -38,7 +38,6 @@ impl CurrentVolumeCopy {
         &self.claims
     }
 
-    /// Returns the node that holds this copy of the volume.
     pub fn node(&self) -> NodeId {
         self.claims[0].node
     }

@@ -38,7 +38,6 @@ pub struct ClaimUncertainty {
 /// A copy of a volume whose lineage is ahead of the claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewerCopy {
-    /// The node that holds the copy.
     pub node: NodeId,
     /// When the copy, or its original, became the current one.
     pub since: Timestamp,

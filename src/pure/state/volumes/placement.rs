@@ -67,7 +67,6 @@ pub enum VolumePlacementError {
     ApartFromLostClaim {
         /// The volume's name.
         volume: String,
-        /// The node that holds it.
         holder: NodeId,
         other: NodeId,
     },

@@ -3,7 +3,6 @@
 use swarm_domain::admission::MountAccess;
 use swarm_domain::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
 
-/// What the client finds at a relative path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PathContent {
     Missing,

@@ -57,7 +57,6 @@ pub(super) fn returning_to_volumes(
     RelativePathOptions { chosen_mode, ..options.clone() }
 }
 
-/// Returns the mode of a deployment.
 pub(super) fn choose(
     uses: &[RelativeMountUse],
     running: &RunningStack,

@@ -19,7 +19,6 @@ pub(super) struct RelativeMountUse {
     pub(super) access: MountAccess,
 }
 
-/// Returns all mounts of relative paths in a stack's files.
 pub(super) fn uses(stack: &Stack) -> Vec<RelativeMountUse> {
     let of_services = stack.services.values().flat_map(|service| {
         service.relative_mounts.iter().filter_map(|mount| {

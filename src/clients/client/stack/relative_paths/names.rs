@@ -26,7 +26,6 @@ pub(super) fn repository(
     ImageRepository::in_stack(stack, &unique_name(path))
 }
 
-/// Whether a mount is a volume that stands for a relative path.
 pub(super) fn is_path_volume(mount: &Mount) -> bool {
     mount.extra.get("VolumeOptions").is_some_and(|it| it["Labels"][LABEL_PATH].is_string())
 }

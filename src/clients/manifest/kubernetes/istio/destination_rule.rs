@@ -29,7 +29,6 @@ pub(super) struct DestinationRule<'a> {
 }
 
 impl DestinationRule<'_> {
-    /// Finds the rule of a Service.
     pub(super) fn of<'r>(rules: &'r [Self], service: &KubeService) -> Option<&'r Self> {
         rules.iter().find(|rule| std::ptr::eq(rule.service, service))
     }

@@ -24,7 +24,6 @@ const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// A TLS connection from a remote client, with the identities that have authenticated on it.
 #[derive(Debug)]
 pub(crate) struct RemoteConnection {
-    /// The client's address.
     pub(super) addr: SocketAddr,
     /// The digest of the client certificate, if the client presented one.
     pub(super) certificate: Option<String>,

@@ -20,7 +20,6 @@ pub(crate) enum ProbeError {
     NotSent(String),
 }
 
-/// Probes the task at an address.
 pub(crate) async fn probe_once(addr: IpAddr, probe: &Probe) -> Result<(), ProbeError> {
     let handler = &probe.handler;
     let response = match handler {

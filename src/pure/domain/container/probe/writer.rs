@@ -12,7 +12,6 @@ pub enum ProbeHandlerSpec {
     Http {
         /// Whether to use TLS.
         tls: bool,
-        /// The container's port.
         port: u16,
         /// The path, with the query.
         path: String,
@@ -22,7 +21,6 @@ pub enum ProbeHandlerSpec {
     /// A gRPC health check. An absent gRPC service name and an empty one both check the whole server, but each is written
     /// differently in the probe's label.
     Grpc {
-        /// The container's port.
         port: u16,
         /// The gRPC service to check.
         service: Option<String>,

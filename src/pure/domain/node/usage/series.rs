@@ -28,7 +28,6 @@ pub struct SeriesSteps {
     pub start: Timestamp,
     /// The length of each step.
     pub step: Duration,
-    /// The number of steps.
     pub count: u64,
 }
 

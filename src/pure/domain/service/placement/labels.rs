@@ -83,7 +83,6 @@ impl PlacementStrategy {
     }
 }
 
-/// The priority of a service with these labels.
 pub fn priority_of(labels: &Labels) -> i32 {
     labels.get(PRIORITY).and_then(|it| it.parse().ok()).unwrap_or_default()
 }

@@ -44,7 +44,6 @@ impl SpreadConstraint {
         all.collect::<Result<_, _>>().map_err(|error| format!("the label {SPREAD}: {error}"))
     }
 
-    /// Adds this constraint to a service's labels.
     pub fn add_to(&self, labels: &mut Labels) {
         let known = labels.get(SPREAD).map(|text| format!("{text},")).unwrap_or_default();
         labels.insert(SPREAD.to_owned(), format!("{known}{self}"));

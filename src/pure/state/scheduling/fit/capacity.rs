@@ -15,7 +15,6 @@ use crate::scheduling::topology::TopologySpread;
 /// The number of a service's tasks that are running, and the number that the cluster has capacity for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ServiceCapacity {
-    /// The number of the service's tasks that are running.
     pub running: u64,
     /// The number of tasks that could run on the current nodes, including the running ones.
     pub total: u64,
