@@ -261,6 +261,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if group.is_empty() {
                 return Ok(());
             }
+            // Large changes of a large state would hold up the thread that also answers heartbeats.
             let outcomes =
                 if changes > MAX_INLINE_CHANGES && self.inner.applied.lock().state.is_large() {
                     let machine = self.clone();

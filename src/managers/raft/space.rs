@@ -147,6 +147,7 @@ impl DiskSpaceMonitor {
     fn update(&self, free: u64, needed: u64) {
         self.free.store(free, Ordering::Relaxed);
         let is_held = self.holds_ballast();
+        // The two thresholds differ, so that creating the ballast does not make it due for removal.
         let changed = match free {
             0..RELEASE_BALLAST_BELOW if is_held => self.device.remove(&self.ballast),
             RESTORE_BALLAST_ABOVE.. if !is_held => {

@@ -143,23 +143,29 @@ fn degradation(
     engine: &Description,
     network: &NetworkStatus,
 ) -> Option<(DegradationKind, String)> {
-    let text_if = |applies: bool, text: &str| if applies { text.to_owned() } else { String::new() };
+    let unless_empty = |text: String| Some(text).filter(|it| !it.is_empty());
     let is_shutting_down = channels.fencing.volume_leases.borrow().is_host_shutting_down;
     let faults = [
-        (engine.degradation().unwrap_or(DegradationKind::Unusable), engine.degraded.clone()),
-        (DegradationKind::ShuttingDown, text_if(is_shutting_down, SHUTTING_DOWN)),
+        (
+            engine.degradation().unwrap_or(DegradationKind::Unusable),
+            unless_empty(engine.degraded.clone()),
+        ),
+        (DegradationKind::ShuttingDown, is_shutting_down.then(|| SHUTTING_DOWN.to_owned())),
         (DegradationKind::Unusable, channels.tasks.journal_error.borrow().clone()),
         (DegradationKind::Unusable, channels.reports.node_problem.borrow().clone()),
-        (DegradationKind::Unusable, network.problem.clone()),
-        (DegradationKind::Shortage, broken_disk_text(&channels.fencing.volume_faults.borrow())),
-        (DegradationKind::Shortage, channels.reports.shortage.borrow().clone()),
+        (DegradationKind::Unusable, unless_empty(network.problem.clone())),
+        (
+            DegradationKind::Shortage,
+            unless_empty(broken_disk_text(&channels.fencing.volume_faults.borrow())),
+        ),
+        (DegradationKind::Shortage, unless_empty(channels.reports.shortage.borrow().clone())),
         // The engine still starts containers in the networks that it has.
         (
             DegradationKind::Shortage,
-            text_if(network.are_engine_rules_removed, ENGINE_RULES_REMOVED),
+            network.are_engine_rules_removed.then(|| ENGINE_RULES_REMOVED.to_owned()),
         ),
     ];
-    faults.into_iter().find(|(_, text)| !text.is_empty())
+    faults.into_iter().find_map(|(kind, text)| Some((kind, text?)))
 }
 
 fn broken_disk_text(faults: &VolumeFaultReport) -> String {

@@ -105,9 +105,8 @@ impl AgentHandle {
         *self.channels.session.is_duplicate.borrow()
     }
 
-    /// Sets the reason why this node cannot run tasks although its container engine and network work. An empty text
-    /// clears the reason.
-    pub fn set_problem(&self, text: String) {
+    /// Sets the reason why this node cannot run tasks although its container engine and network work.
+    pub fn set_problem(&self, text: Option<String>) {
         publish_if_changed(&self.channels.reports.node_problem, text);
     }
 

@@ -180,7 +180,7 @@ impl<'a> ManagerSession<'a> {
             tokio::select! {
                 biased;
                 () = env.clock.sleep(self.next_heartbeat.since(now)) => self.heartbeat().await?,
-                Ok(()) = async { journal_error.wait_for(String::is_empty).await.map(drop) }, if self.has_missed_assignments => {
+                Ok(()) = async { journal_error.wait_for(Option::is_none).await.map(drop) }, if self.has_missed_assignments => {
                     return Err(SessionEndReason::MissedAssignments);
                 }
                 message = self.link.incoming.recv() => {

@@ -44,8 +44,8 @@ pub(super) struct DesiredOverlayNetwork {
     pub(super) local: IpAddr,
     pub(super) port: u16,
     pub(super) outer: IpAddr,
-    /// The MTU; 0 derives it from the interface that carries the tunnel.
-    pub(super) mtu: u32,
+    /// The MTU that the user has set for the network.
+    pub(super) mtu: Option<u32>,
     /// The largest packet that the node sends on its physical network.
     pub(super) max_mtu: u32,
     /// Whether the network has no connection to the outside.
@@ -451,7 +451,7 @@ fn segment(
         local: own.addr,
         port: if is_encrypted { inner_port(own.port) } else { own.port },
         outer: own.underlay_addr(),
-        mtu: u32::from(network.mtu),
+        mtu: network.chosen_mtu(),
         max_mtu: own.max_mtu(),
         is_internal: network.internal,
         reaches_host: own.is_open_to_tasks && !network.internal,

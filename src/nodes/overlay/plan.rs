@@ -338,7 +338,7 @@ fn plan_links(
     let (bridge, name) = (bridge_name(segment.vni), vxlan_name(segment.vni));
     let Some(bridge_link) = observed.links.get(&bridge) else { return };
     let underlay = observed.mtu_of(segment.outer).min(segment.max_mtu);
-    let outer = if segment.mtu == 0 { underlay } else { segment.mtu };
+    let outer = segment.mtu.unwrap_or(underlay);
     let mtu = inner_mtu(segment.available_mtu(outer), segment.local);
     let mac = mac_of(IpAddr::V4(segment.gateway));
     if bridge_link.mac != Some(mac) {

@@ -262,10 +262,10 @@ fn start_dns(
             swarm_dns::start(settings.clone(), env.clone(), sources.clone(), dns_scope.clone())
                 .await
         {
-            agent.set_problem(error.to_string());
+            agent.set_problem(Some(error.to_string()));
             env.clock.sleep(DNS_BIND_RETRY_DELAY).await;
         }
-        agent.set_problem(String::new());
+        agent.set_problem(None);
     });
 }
 

@@ -126,7 +126,7 @@ pub struct Network {
     pub attachable: bool,
     /// Options of the network driver, as the user gave them.
     pub options: Labels,
-    /// Largest packet in bytes (MTU); 0 derives the size from the node's network interface.
+    /// Largest packet in bytes (MTU); read it with [`Self::chosen_mtu`].
     pub mtu: u16,
     /// The part of the subnet from which tasks and services get addresses; the whole subnet if
     /// absent.
@@ -145,6 +145,11 @@ pub struct Network {
 }
 
 impl Network {
+    /// The MTU that the user has set; without one, each node derives it from its network interface.
+    pub fn chosen_mtu(&self) -> Option<u32> {
+        (self.mtu > 0).then_some(self.mtu.into())
+    }
+
     /// A network with default settings.
     pub fn new(id: NetworkId, name: &str, vni: u32, subnet: Subnet) -> Self {
         Self {

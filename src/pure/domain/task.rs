@@ -74,7 +74,7 @@ pub struct Task {
     pub addresses: Vec<TaskAddress>,
     /// The task's desired state, set by the orchestrator. It only advances, in the order of [`TaskState`].
     pub desired: TaskState,
-    /// The earliest time at which the task may start (restart delay). Zero means immediately, as does [`Self::ADDED`].
+    /// The earliest time at which the task may start (restart delay). It also encodes [`Self::origin`].
     pub not_before: Timestamp,
     /// The crash loop counter: how many earlier tasks of this replica in a row exited soon after starting.
     pub restarts: CrashLoopState,
@@ -100,9 +100,19 @@ pub struct Task {
     pub is_retained: bool,
 }
 
+/// Why a task was created. It is stored in the task, as a value of `not_before`, so that it outlives the task history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaskOrigin {
+    /// It takes over from a task that the managers stop, as in an update.
+    Replacement,
+    /// It was added to its service. Rolling updates do not wait for such a task.
+    Added,
+    /// It follows a task that has ended by itself. Only such a task has a restart delay.
+    Restart,
+}
+
 impl Task {
-    /// The value of `not_before` for a task that was added to its service rather than created to replace another task. Rolling
-    /// updates do not wait for such a task. The mark is stored in the task, so that it outlives the task history.
+    /// The value of `not_before` for [`TaskOrigin::Added`].
     pub const ADDED: Timestamp = Timestamp(1);
 
     /// A task of a service's current version that is to run, and has neither a node nor addresses yet.
@@ -147,9 +157,16 @@ impl Task {
         self.not_before.max(self.meta.created_at)
     }
 
-    /// Whether the task follows one that has ended by itself, whose record may be gone. Only such a task has a restart delay.
+    pub const fn origin(&self) -> TaskOrigin {
+        match self.not_before {
+            Timestamp(0) => TaskOrigin::Replacement,
+            Self::ADDED => TaskOrigin::Added,
+            _ => TaskOrigin::Restart,
+        }
+    }
+
     pub fn is_restart(&self) -> bool {
-        self.not_before > Self::ADDED
+        self.origin() == TaskOrigin::Restart
     }
 
     /// The count of consecutive quick restarts that the task's replacement inherits.
@@ -436,12 +453,12 @@ mod tests {
 
     #[test]
     fn state_numbers_never_change() {
-        for (number, state) in (0..).zip(TaskState::ALL) {
-            assert_eq!(state.number(), number);
-            assert_eq!(TaskState::from_number(number), Some(state));
+        let stored = "New Pending Assigned Accepted Preparing Ready Starting Running Complete Shutdown Failed Rejected Remove Orphaned";
+        for (number, name) in (0..).zip(stored.split(' ')) {
+            let state = TaskState::from_number(number).unwrap();
+            assert_eq!((format!("{state:?}"), state.number()), (name.to_owned(), number));
         }
         assert_eq!(TaskState::from_number(14), None);
-        assert_eq!(TaskState::Running.number(), 7);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use swarm_domain::service::VersionNumber;
 use swarm_domain::service::policy::UpdateOrder;
 use swarm_domain::service::versions::TaskSpecDifference;
 use swarm_domain::task::eviction::EvictionReason;
-use swarm_domain::task::{CrashLoopState, Slot};
+use swarm_domain::task::{CrashLoopState, Slot, TaskOrigin};
 use swarm_domain::{
     Meta, NodeId, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus, Timestamp,
 };
@@ -116,7 +116,7 @@ impl TaskSummary {
                 (None, Slot::Node(_)) => TaskNodeBinding::Pinned,
                 (None, Slot::Number(_)) => TaskNodeBinding::Unassigned,
             },
-            is_added: task.not_before == Task::ADDED,
+            is_added: task.origin() == TaskOrigin::Added,
             is_live: task.is_live(),
         }
     }

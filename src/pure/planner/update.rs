@@ -29,7 +29,7 @@ use swarm_domain::service::update_cause::{
     ROLLBACK_COMPLETED_MESSAGE, RollbackOrigin, UpdateCause,
 };
 use swarm_domain::service::{UpdateState, UpdateStatus};
-use swarm_domain::task::Slot;
+use swarm_domain::task::{Slot, TaskOrigin};
 use swarm_domain::{Task, TaskState, Timestamp};
 
 use self::failure_action::apply_failure_action;
@@ -307,15 +307,14 @@ fn longest_serving(plan: &ServicePlan, old: &[usize]) -> Option<usize> {
 
 /// Whether a replica (slot) still counts against a rolling update's parallelism limit because of a task that an earlier
 /// update created. An unscheduled task may never find a node, so it counts only if the replica is waiting for another
-/// task to stop. Tasks that were created by a restart rather than an update are recognised by their earliest start time
-/// (`not_before`).
+/// task to stop.
 fn is_busy_from_earlier_update(
     pass: &PlanningPass<'_>,
     plan: &ServicePlan,
     slot: &SlotUpdateState,
 ) -> bool {
     let Some(task) = slot.new.map(|index| &plan.members[index].task) else { return false };
-    let of_update = task.not_before == Timestamp::default();
+    let of_update = task.origin() == TaskOrigin::Replacement;
     let comes = || {
         task.node.is_some() || has_stopping_task(pass, plan.members[slot.members.clone()].iter())
     };

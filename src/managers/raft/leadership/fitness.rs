@@ -120,13 +120,15 @@ impl LeaderEligibilityTracker {
         let unfit_reasons: BTreeSet<LeaderIneligibilityReason> =
             self.seen.keys().copied().collect();
         let is_unfit = !unfit_reasons.is_empty();
-        let (leads, is_leaderless) =
-            (sample.role == RaftRole::Leader, sample.role == RaftRole::Leaderless);
-        if !is_leaderless {
+        let leads = sample.role == RaftRole::Leader;
+        // A degraded leader is better than none.
+        let is_needed = if sample.role == RaftRole::Leaderless {
+            now.since(*self.leaderless_since.get_or_insert(now)) >= LEADERLESS_TIMEOUT
+        } else {
             self.leaderless_since = None;
-        }
-        let leaderless = is_leaderless.then(|| *self.leaderless_since.get_or_insert(now));
-        let is_needed = leaderless.is_some_and(|since| now.since(since) >= LEADERLESS_TIMEOUT);
+            false
+        };
+        // A member that was elected while unfit was the last resort, so its resignation would only cause another election.
         if leads && !self.led {
             self.elected_while_unfit_at = is_unfit.then_some(now);
         }
@@ -153,17 +155,17 @@ impl LeaderEligibilityTracker {
 
     fn record_reasons(&mut self, sample: &MemberHealthSample) {
         let now = sample.now;
-        if !sample.is_disk_full {
-            self.lacking_since = None;
-        }
-        let lacking = sample.is_disk_full.then(|| *self.lacking_since.get_or_insert(now));
+        self.lacking_since = match sample.is_disk_full {
+            true => self.lacking_since.or(Some(now)),
+            false => None,
+        };
         for (unfit_reason, is_there) in [
             (LeaderIneligibilityReason::Disk, sample.writing > WRITE_STALL_TIMEOUT),
             (LeaderIneligibilityReason::Apply, sample.behind > APPLY_STALL_TIMEOUT),
             (LeaderIneligibilityReason::Plan, sample.planning > PLAN_STALL_TIMEOUT),
             (
                 LeaderIneligibilityReason::DiskFull,
-                lacking.is_some_and(|since| now.since(since) > DISK_FULL_TIMEOUT),
+                self.lacking_since.is_some_and(|since| now.since(since) > DISK_FULL_TIMEOUT),
             ),
         ] {
             if is_there {

@@ -273,6 +273,7 @@ pub(crate) fn open(
     };
     let Some((file, mut floor)) = floor else {
         let found = read(&*disk, dir)?;
+        // The floor is written before the first entry or vote. Without it, a loss could not be detected.
         if found.last.is_some() || found.vote.is_some() {
             return Err(corrupt(dir, format!("{FLOOR_FILE} is missing")));
         }
@@ -409,6 +410,7 @@ fn check_against_floor(
     floor: &SyncedLogPositionWatermark,
 ) -> Result<(), String> {
     let vote = found.vote.as_ref().map(parts);
+    // A member that forgot its vote could vote twice in one term.
     if vote < floor.vote {
         return Err("the log has lost a vote that this manager had stored".to_owned());
     }
@@ -419,6 +421,7 @@ fn check_against_floor(
         let end = last.map_or(0, |last| last.index);
         return Err(format!("it ends at entry {end} but had reached {}", least.index));
     }
+    // A log can be long enough and still have other entries than those that were synced.
     let purged = found.purged.map(|purged| (purged.stamp, purged.chain));
     let is_same = match purged {
         Some((purged, _)) if purged.index > least.index => true,

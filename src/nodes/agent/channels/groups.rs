@@ -154,8 +154,8 @@ pub(crate) struct ProxyChannels {
 #[derive(Debug, Default)]
 pub(crate) struct ReportChannels {
     pub(crate) description: watch::Sender<Option<Description>>,
-    /// Why this node cannot run tasks although its engine and network work; empty if there is no such problem.
-    pub(crate) node_problem: watch::Sender<String>,
+    /// Why this node cannot run tasks although its engine and network work.
+    pub(crate) node_problem: watch::Sender<Option<String>>,
     /// The resource that the host has run out of, as text for users.
     pub(crate) shortage: watch::Sender<String>,
     /// The alarms that this node detects locally and reports to the managers.

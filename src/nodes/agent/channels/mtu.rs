@@ -27,10 +27,10 @@ impl MtuLimits {
     /// Returns the MTU of a network's containers on a node with the data path address `local`, whose interface leaves
     /// `vxlan_mtu` bytes inside a VXLAN tunnel.
     pub(crate) fn container_mtu(self, network: &Network, local: IpAddr, vxlan_mtu: u32) -> u32 {
-        let mtu = match network.mtu {
-            0 => self.max_mtu.map_or(vxlan_mtu, |max| vxlan_mtu.min(inner_mtu(max, local))),
+        let mtu = match network.chosen_mtu() {
+            None => self.max_mtu.map_or(vxlan_mtu, |max| vxlan_mtu.min(inner_mtu(max, local))),
             // As in Docker, the user's number includes the tunnel's headers.
-            own => inner_mtu(own.into(), local),
+            Some(own) => inner_mtu(own, local),
         };
         let encrypted_from = self.tunnel_addr.or_else(|| network.is_encrypted().then_some(local));
         mtu.saturating_sub(encrypted_from.map_or(0, encryption_overhead))

@@ -26,8 +26,8 @@ pub(crate) struct TaskChannels {
     pub(crate) started: watch::Sender<u64>,
     /// Counter that is incremented whenever a task on this node reports a status, starts or ends, to wake up watchers.
     pub(crate) changes: watch::Sender<u64>,
-    /// Why the journal cannot be written; empty if it can be written.
-    pub(crate) journal_error: watch::Sender<String>,
+    /// Why the journal cannot be written.
+    pub(crate) journal_error: watch::Sender<Option<String>>,
     /// Wakes the session with the manager when a task status is waiting to be sent.
     pub(crate) to_send: Notify,
     statuses: Mutex<TaskStatuses>,

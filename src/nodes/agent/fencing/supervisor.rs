@@ -215,6 +215,7 @@ impl WatchdogSupervisor {
         let replace = async {
             link.kill().await;
             link.start().await?;
+            // The new one inherits the promises of the old one, and must keep them.
             link.call(WatchdogRequest::Restore(Box::new(self.table.clone()))).await?;
             configure().await
         };
@@ -237,6 +238,7 @@ impl WatchdogSupervisor {
             let state = table.state_of(&volume).map(|it| it.max(least)).unwrap_or_default();
             (volume, (mode, state))
         });
+        // The managers may count on the watchdog only if it can stop every running writer without the daemon.
         let sees_all = table.writers.iter().all(|(task, writer)| {
             writer.has_process.is_some()
                 || table.config.writers.get(task).is_none_or(|it| !it.is_running)

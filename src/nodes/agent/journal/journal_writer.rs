@@ -21,7 +21,7 @@ pub(crate) type PendingJournalEntry = (JournalEntry, Option<oneshot::Sender<Resu
 pub(crate) fn start(
     journal: AssignmentJournal,
     scope: &AsyncTaskScope,
-) -> (mpsc::Sender<PendingJournalEntry>, watch::Sender<String>) {
+) -> (mpsc::Sender<PendingJournalEntry>, watch::Sender<Option<String>>) {
     let (entries, receiver) = mpsc::channel(QUEUE_CAPACITY);
     let (writer, error) = (scope.clone(), watch::Sender::default());
     let failed = error.clone();
@@ -34,7 +34,7 @@ pub(crate) fn start(
 async fn write_journal(
     journal: AssignmentJournal,
     mut entries: mpsc::Receiver<PendingJournalEntry>,
-    failed: watch::Sender<String>,
+    failed: watch::Sender<Option<String>>,
     scope: &AsyncTaskScope,
 ) {
     let mut journal = journal;
@@ -42,7 +42,7 @@ async fn write_journal(
     loop {
         // After a failure, the write is retried even without new entries: a node that accepts no tasks may never have new
         // ones.
-        let is_failing = !failed.borrow().is_empty();
+        let is_failing = failed.borrow().is_some();
         tokio::select! {
             biased;
             count = entries.recv_many(&mut batch, MAX_BATCH_SIZE) => if count == 0 { return },
@@ -59,7 +59,7 @@ async fn write_journal(
             tracing::error!(%error, "cannot write the assignment journal");
         }
         let result = result.map_err(|error| error.to_string());
-        let why = result.clone().err().unwrap_or_default();
+        let why = result.clone().err();
         failed.send_if_modified(|known| std::mem::replace(known, why.clone()) != why);
         for done in waiting.into_iter().flatten() {
             // The caller may have stopped waiting.

@@ -250,7 +250,7 @@ async fn endpoints_reach_the_journal_after_a_failed_write() {
     manager.assign(next.clone()).await;
     world
         .until("the write has failed", || {
-            !life.agent.channels.tasks.journal_error.borrow().is_empty()
+            life.agent.channels.tasks.journal_error.borrow().is_some()
         })
         .await;
     std::fs::remove_dir(&in_the_way).unwrap();

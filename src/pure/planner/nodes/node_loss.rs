@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use swarm_domain::node::{Availability, Reachability};
 use swarm_domain::service::policy::RestartCondition;
-use swarm_domain::task::Slot;
+use swarm_domain::task::{Slot, TaskOrigin};
 use swarm_domain::{Node, Task, TaskState};
 
 use super::drain::is_leaving;
@@ -218,7 +218,7 @@ fn remove_needless(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slot: Ra
         let is_update = task.status.serves()
             && plan.is_outdated(pass, &original)
             && !plan.is_outdated(pass, &task);
-        if task.not_before == Task::ADDED && (task.node.is_none() || serves && !is_update) {
+        if task.origin() == TaskOrigin::Added && (task.node.is_none() || serves && !is_update) {
             plan.raise_desired_state(pass, index, TaskState::Remove);
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use swarm_domain::service::VersionNumber;
 use swarm_domain::service::policy::{RestartCondition, RestartPolicy};
-use swarm_domain::task::Slot;
+use swarm_domain::task::{Slot, TaskOrigin};
 use swarm_domain::{Task, TaskState, Timestamp};
 
 use crate::nodes::degraded::is_stuck;
@@ -84,7 +84,7 @@ pub(crate) fn slot_need(
         // The replacement of a task that was added outside an update also counts as added. So does the successor of a
         // task that was running when its node was lost: no update created it, and no update must wait until it finds a
         // node.
-        let is_added = task.not_before == Task::ADDED && !is_outdated;
+        let is_added = task.origin() == TaskOrigin::Added && !is_outdated;
         let is_added = is_added || task.status.state == TaskState::Running;
         return SlotRestartDecision::Vacant(if is_added {
             Task::ADDED

@@ -27,6 +27,7 @@ pub(crate) fn prefetch_state(
     plan: &mut ServicePlan,
     slot: &SlotUpdateState,
 ) -> SlotPrefetchState {
+    // With start-first, the old task serves while the new one pulls.
     if !slot.is_due || starts_first(plan) {
         return SlotPrefetchState::Done;
     }

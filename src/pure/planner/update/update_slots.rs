@@ -12,7 +12,7 @@ use std::time::Duration;
 use swarm_domain::service::UpdateState;
 use swarm_domain::service::policy::{FailureAction, RestartCondition, UpdateOrder, UpdatePolicy};
 use swarm_domain::service::worker::is_finished_run;
-use swarm_domain::task::Slot;
+use swarm_domain::task::{Slot, TaskOrigin};
 use swarm_domain::{Task, TaskCondition, TaskState, Timestamp};
 
 use crate::modes::global::qualifies;
@@ -146,7 +146,7 @@ pub(crate) fn classify_slots(
             continue;
         }
         let first = started_at.and_then(|since| attempt(pass, plan, range.clone(), since));
-        let attempt = first.filter(|index| plan.members[*index].task.not_before != Task::ADDED);
+        let attempt = first.filter(|index| plan.members[*index].task.origin() != TaskOrigin::Added);
         let mut slot_update = classify_tasks(pass, plan, slot, range);
         // A task that an earlier update could not place beside the old one is replaced with it, in the slot's turn.
         let has_turn = attempt.is_some() && is_active(plan);

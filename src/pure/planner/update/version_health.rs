@@ -15,6 +15,7 @@ use crate::service_plan::ServicePlan;
 pub(crate) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     let responses = plan.service.response_check_state();
     let has_server_errors = responses == Some(ResponseCheckState::Failed);
+    // A version that has passed stays so, whatever its tasks do later. Only its responses can take that back.
     if plan.service.removing
         || plan.service.trial == ServiceVersionHealth::Passed && !has_server_errors
     {

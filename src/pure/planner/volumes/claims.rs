@@ -167,7 +167,9 @@ fn claim_volumes(
         let own = data.claims.find(&plan.service.name, task.slot, &volume.name).cloned();
         let held = data.reported(node.id, &volume.name);
         if held.is_some_and(|it| it.share) {
-            own.inspect(|claim| pass.claims.delete(claim));
+            if let Some(claim) = &own {
+                pass.claims.delete(claim);
+            }
             continue;
         }
         let has_data =

@@ -85,6 +85,8 @@ pub(super) fn recover(dir: &Path, numbers: &[u64]) -> Result<RecoveredLog, OpenE
                 return Err(missing_segment(dir, before + 1));
             }
             if !end.is_sealed {
+                // A crash can come between creating the next segment and sealing this one. Then nothing was written to the next.
+                // In any other case, this segment has lost its end.
                 let is_untouched = usize::try_from(head.checkpoint)
                     .is_ok_and(|end| bytes.get(end..).is_some_and(is_zero));
                 if position + 1 == numbers.len() && is_untouched {
@@ -105,6 +107,7 @@ pub(super) fn recover(dir: &Path, numbers: &[u64]) -> Result<RecoveredLog, OpenE
         last = Some((number, found));
     }
     let Some((number, end)) = last else { return Err(missing_segment(dir, 1)) };
+    // A segment is sealed only once its successor exists.
     if end.is_sealed {
         return Err(missing_segment(dir, number + 1));
     }
@@ -156,6 +159,7 @@ fn replay(
     if found.is_sealed {
         return Ok(found);
     }
+    // The rest is a torn write, which nobody was told of, unless a later frame says that it had been synced.
     let rest = bytes.get(found.at..found.until.max(found.at)).unwrap_or_default();
     let was_durable = (0..rest.len()).step_by(FRAME_ALIGNMENT).any(|at| {
         let head = FrameHeader::parse(&head.log, &rest[at..]);

@@ -45,9 +45,11 @@ impl HeldLease {
             VolumeLeaseState::Valid if has_leader || now < self.granted_until => {
                 VolumeLeaseState::Valid
             }
+            // Nothing is left to resume, and the leader decides whether a new writer starts.
             VolumeLeaseState::Expired | VolumeLeaseState::Revoked if has_leader && writers == 0 => {
                 VolumeLeaseState::Valid
             }
+            // The standby node has not renewed in time, so the paused writers are stopped for good.
             VolumeLeaseState::Expired
                 if has_leader
                     && now >= self.leader_back_since.get_or_insert(now).after(RESUME_TIMEOUT) =>

@@ -99,7 +99,9 @@ impl KillTimer {
         command.args(["-c", r#"eval "$SCRIPT""#, "lease-timer"]).stdin(Stdio::piped());
         command.env("SCRIPT", SCRIPT).env("DEADLINE_FILE", &self.file);
         let shell = command.envs(std::env::var_os("PATH").map(|it| ("PATH", it))).spawn()?;
-        shell.id().inspect(|pid| leave_daemon_cgroup(*pid));
+        if let Some(pid) = shell.id() {
+            leave_daemon_cgroup(pid);
+        }
         Ok(shell)
     }
 }

@@ -95,6 +95,7 @@ impl Promises {
                 SourceStatus::Down => now < promise.released_until,
                 SourceStatus::Lost => true,
             };
+            // The leader may still act on the last report, so no renewal is granted until a retraction has reached it.
             if promise.is_reported_expired {
                 promise.refused_until = now.after(RETRACTION_DELAY);
             } else {

@@ -41,6 +41,7 @@ impl<'a> FailoverGroup<'a> {
             down_since(source).is_some()
                 && source.fencing_of(volume) == Some(FencingMode::Standby(standby.id))
         };
+        // A writer with such a lease runs on without the managers. Only the standby node knows when it last renewed it.
         for volume in self.volumes().into_iter().filter(is_leased) {
             let expired = standby
                 .volume_leases()
