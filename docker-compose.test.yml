@@ -1,8 +1,8 @@
 # Three hosts as containers, each with its own dockerd and its own swarm, on one network with fixed addresses. They borrow
 # this machine's /usr, read-only, as their programs: no image is pulled. What makes them a cluster, and proves it:
 #
-#   scripts/compose-test.sh           up, test, down
-#   scripts/compose-test.sh --keep    leaves them up and says how to use and remove them
+#   scripts/stages/compose.sh           up, test, down
+#   scripts/stages/compose.sh --keep    leaves them up and says how to use and remove them
 version: "3.7"
 x-host: &host
   image: swarmcompose/host

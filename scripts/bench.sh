@@ -22,13 +22,13 @@
 # MAX_MINUTES set other limits.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/lib.sh
+. scripts/lib/common.sh
 [ -z "${LAB_ENGINE:-}" ] || PATH=$LAB_ENGINE:$PATH
 runs=${1:-10}
 faults=${2:-100}
 # Builds what a section runs, so that the compiler's memory and time do not count against the limits.
 build() { # section
-    local supervised=(./scripts/supervise.py --name bench)
+    local supervised=(./scripts/lib/supervise.py --name bench)
     benches() { "${supervised[@]}" cargo bench --locked --profile dist --quiet --no-run "${@/#/--bench=}"; }
     program() { "${supervised[@]}" cargo build --locked --profile dist --quiet; }
     case $1 in
@@ -38,7 +38,7 @@ build() { # section
     api) [ -n "${BENCH_ENGINE:-}" ] || benches engine; [ -n "${SWARM_BIN:-}" ] || program ;;
     network) benches network; [ -n "${SWARM_BIN:-}" ] || program ;;
     tunnels)
-        SWARM_PREVIOUS=${SWARM_PREVIOUS:-$("${supervised[@]}" ./scripts/previous.sh)}
+        SWARM_PREVIOUS=${SWARM_PREVIOUS:-$("${supervised[@]}" ./scripts/release/previous.sh)}
         export SWARM_PREVIOUS
         [ -n "${SWARM_BIN:-}" ] || program ;;
     idle | volumes | restore | ship | stacks) [ -n "${SWARM_BIN:-}" ] || program ;;
@@ -117,7 +117,7 @@ idle() {
     echo "\`scripts/bench.sh idle\`; $(machine). CPU time: median of $windows windows of $window s."
     echo; echo "| manager | one core | resident memory |"; echo "|---|---|---|"
     row leader 1; row follower 2; row follower 3
-    ./scripts/make-image.sh | ./scripts/lab.sh load 3 /dev/stdin swarm/bench >/dev/null
+    ./scripts/lab/make-image.sh | ./scripts/lab.sh load 3 /dev/stdin swarm/bench >/dev/null
     swarm 1 service create --quiet --no-resolve-image --name many --replicas 100 --stop-grace-period 0s \
         --constraint node.hostname==host-3 swarm/bench sleep 1000000 >/dev/null
     watch 3
@@ -186,7 +186,7 @@ stacks)
     . scripts/bench/stacks.sh
     # Docker Swarm refuses engines with --live-restore.
     LAB_DOCKERD='' ./scripts/lab.sh hosts 2
-    for k in 1 2; do ./scripts/make-image.sh | ./scripts/lab.sh load $k /dev/stdin swarm/bench >/dev/null; done
+    for k in 1 2; do ./scripts/lab/make-image.sh | ./scripts/lab.sh load $k /dev/stdin swarm/bench >/dev/null; done
     swarm 1 init --advertise-addr 10.99.0.1 >/dev/null
     docker -H "unix://$(sock 2 docker)" swarm init --advertise-addr 10.99.0.2 >/dev/null
     section=$(stacks); print_section "$section"; exit ;;
@@ -202,7 +202,7 @@ echo "hosts: 1-3 run swarm, 4 runs Docker Swarm" >&2
 ./scripts/lab.sh down
 # Docker Swarm must not query an unreachable registry for every task, and refuses engines with --live-restore.
 LAB_DOCKERD='' DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 ./scripts/lab.sh hosts 4
-./scripts/make-image.sh >"$LAB_STATE/image.tar"
+./scripts/lab/make-image.sh >"$LAB_STATE/image.tar"
 for k in 1 2 3 4; do ./scripts/lab.sh load $k "$LAB_STATE/image.tar" swarm/bench >/dev/null; done
 # The hosts have another current directory, so that the path must be absolute.
 [ "${program#/}" != "$program" ] || program=$PWD/$program

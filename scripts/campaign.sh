@@ -3,7 +3,7 @@
 # `scripts/campaign.sh --help` lists the options. SWARM_BIN names the program; without it, the debug build is made and used.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/lib.sh
+. scripts/lib/common.sh
 export PYTHONPATH=$PWD/tests
 campaign=(python3 -Bum campaign "$@")
 [[ $# != 0 && ! " $* " =~ \ (-h|--help|--list|--judge)\  ]] || exec "${campaign[@]}"
@@ -16,4 +16,4 @@ if [ -z "${SWARM_BIN:-}" ]; then
     export SWARM_BIN=${CARGO_TARGET_DIR:-target}/debug/swarm
 fi
 [ -z "${SUPERVISE_CLEANUPS:-}" ] || exec "${campaign[@]}"
-exec ./scripts/supervise.py --name campaign "${campaign[@]}"
+exec ./scripts/lib/supervise.py --name campaign "${campaign[@]}"

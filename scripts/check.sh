@@ -17,7 +17,7 @@ lint() {
     else
         cargo clippy --locked --workspace --all-targets --quiet -- --deny warnings
     fi
-    echo "== scripts and dashboard"; ./scripts/lint.sh
+    echo "== scripts and dashboard"; ./scripts/lint/lint.sh
     echo "== no test code in the program"
     features=$(cargo tree --locked --edges normal --prefix none --format '{p} {f}')
     if echo "$features" | grep '^swarm.*test-util'; then echo "enable test-util only in [dev-dependencies]" >&2; exit 1; fi

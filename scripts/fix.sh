@@ -3,7 +3,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 cargo fmt --all
-./scripts/gen-proto.sh
-./scripts/gen-header.sh
+# The other files are generated from code that includes this one.
+UPDATE_EXPECT=1 cargo test --test it proto::
 UPDATE_EXPECT=1 cargo test -p swarm-ui --lib declarations_are_fresh
-UPDATE_EXPECT=1 cargo test --test it command_reference_is_current
+UPDATE_EXPECT=1 cargo test --test it -- header:: command_reference_is_current

@@ -65,8 +65,8 @@ set -euo pipefail
 # Tests run many commands in hosts, so the code before `exec` avoids starting processes.
 case "$0" in /*) here=${0%/*} ;; *) here=$(cd "$(dirname "$0")" && pwd) ;; esac
 root=${here%/*}
-# shellcheck source=scripts/cleanup.sh
-. "$here/cleanup.sh"
+# shellcheck source=scripts/lib/cleanup.sh
+. "$here/lib/cleanup.sh"
 LAB_STATE=${LAB_STATE:-/var/tmp/swarm-lab}
 LAB_NAME=${LAB_NAME:-swl}
 UL=$LAB_NAME-ul
@@ -333,7 +333,7 @@ process_kill() { # K what [--no-wait]
         inside "$1" sh -c "kill -9 \$(cat /run/lab-$process.pid) 2>/dev/null || :"
     else
         # shellcheck disable=SC2016 # The shell in the host expands the command.
-        inside "$1" bash -c '. "$0"; kill_processes "$@"' "$here/cleanup.sh" "lab: host $1" cat "/run/lab-$process.pid"
+        inside "$1" bash -c '. "$0"; kill_processes "$@"' "$here/lib/cleanup.sh" "lab: host $1" cat "/run/lab-$process.pid"
     fi
 }
 

@@ -8,7 +8,7 @@
 # SWARM_BIN=PATH uses an existing binary instead.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/lib.sh
+. scripts/lib/common.sh
 [ "$(id -u)" = 0 ] || { echo "quickstart: run as root: it starts a Docker Engine and creates network interfaces" >&2; exit 1; }
 ENGINE=/var/run/docker.sock
 SCRATCH=/var/tmp/swarm-quickstart
@@ -149,7 +149,7 @@ else
 fi
 say "Creating a cluster, and a small image that needs no registry"
 : >"$SCRATCH/image-is-ours"
-./scripts/make-image.sh | docker -H "unix://$ENGINE" import - quickstart/web
+./scripts/lab/make-image.sh | docker -H "unix://$ENGINE" import - quickstart/web
 address=$(ip -4 -o route get 192.0.2.1 2>/dev/null | sed -n 's/.* src \([0-9.]*\).*/\1/p')
 # `init` starts the daemon even if the command then fails, so the marker file is written first.
 [ -S /run/swarm/swarm.sock ] || : >"$SCRATCH/swarm-is-ours"

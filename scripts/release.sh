@@ -49,7 +49,7 @@ linux() { # architecture…
         # The emulator has the oldest supported glibc, so packaging fails for a program that needs a newer one.
         emulator=$(./scripts/tool.sh emulator "$architecture")
         # Without the flags of .cargo/config.toml, which only the simulation needs.
-        RUSTFLAGS='' ./scripts/zig-cargo.sh "$architecture-unknown-linux-gnu" build --locked --profile dist
+        RUSTFLAGS='' ./scripts/release/zig-cargo.sh "$architecture-unknown-linux-gnu" build --locked --profile dist
         ./scripts/package.sh --binary "$target_dir/cross/$architecture-unknown-linux-gnu/dist/swarm" --emulator "$emulator"
     done
     write_checksums
@@ -87,7 +87,7 @@ package() {
 # Writes install.sh, and the checksums of the files that exist.
 write_checksums() {
     local file present=()
-    sed "s|^release=\$|release=${SWARM_RELEASE_URL:-}|" scripts/install.sh >"$out/install.sh"
+    sed "s|^release=\$|release=${SWARM_RELEASE_URL:-}|" scripts/release/install.sh >"$out/install.sh"
     for file in "${files[@]}"; do [ ! -s "$out/$file" ] || present+=("$file"); done
     (cd "$out" && sha256sum "${present[@]}" | tee SHA256SUMS)
 }

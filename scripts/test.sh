@@ -3,13 +3,13 @@
 #
 #   scripts/test.sh              the short tier: unit tests, linters, a few seeds, the end-to-end tests of tests/e2e/short.txt
 #   scripts/test.sh long         also the documentation, more seeds, a real engine, the quickstart, and most end-to-end tests
-#   scripts/test.sh full         all tests, however long they take: all seeds, power cuts, the previous release, compose,
-#                                the fault campaign, virtual machines, end-to-end tests on the latest Docker Engine
+#   scripts/test.sh full         all tests, however long they take: all seeds, power cuts, the previous release, compose, the fault
+#                                campaign, virtual machines, end-to-end tests on the latest Docker Engine, the storm, the soak test
 #   scripts/test.sh parts        lists the parts that `long` adds to the short tier
 #   scripts/test.sh part NAME…   only these parts
-#   scripts/test.sh STAGE…       only these stages of `full`: unit, lint, builds, gate (which is both), sim, engine, e2e, quickstart,
-#                                power, campaign, vm, mixed, compose, libraries, clients, migration, today; and release, which `full`
-#                                leaves out: it builds the files of a Linux release, and runs the end-to-end tests on them
+#   scripts/test.sh STAGE…       only these stages of `full`: unit, lint, builds, sim, engine, e2e, quickstart, power, campaign, vm,
+#                                mixed, compose, libraries, clients, migration, today, storm, soak; and release, which `full` leaves
+#                                out: it builds the files of a Linux release, and runs the end-to-end tests on them
 #
 # docs/reference/benchmarks.md#builds has the times.
 #
@@ -17,9 +17,9 @@
 # or a timeout. MAX_MINUTES replaces the time limit of each stage.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-. scripts/lib.sh
+. scripts/lib/common.sh
 
-STAGES=(unit lint builds gate sim engine e2e quickstart power campaign vm mixed compose libraries clients migration today release)
+STAGES=(unit lint builds sim engine e2e quickstart power campaign vm mixed compose libraries clients migration today storm soak release)
 E2E_PARTS=8
 mapfile -t PARTS < <(printf '%s\n' builds seeds engine; seq -f e2e-%g $E2E_PARTS)
 # The stages read SWARM_TEST_TIER, which is short, long or full.
@@ -35,7 +35,6 @@ build() {
 }
 lint() { install_cargo_tool deny; ./scripts/check.sh lint; }
 builds() { ./scripts/check.sh builds; }
-gate() { lint; builds; }
 unit() {
     python3 -B -m unittest discover --quiet --start-directory tests/campaign --top-level-directory tests
     # With a fixed seed, only a change can make a property test fail.
@@ -62,6 +61,7 @@ sim() {
         ./scripts/sim.sh --profile cluster --seeds 30
         ./scripts/sim.sh --profile stability
         ./scripts/sim.sh --singles all
+        ./scripts/sim.sh --profile big
         set -- --skip for_any_seed
     fi
     cargo test --locked --workspace --quiet --test sim -- --skip a_big_cluster --skip every_single_fault --nocapture "$@"
@@ -127,18 +127,18 @@ power() {
     done
 }
 campaign() { ./scripts/campaign.sh --singles --scenarios --chaos 16 --seeded 30 --seed "${CAMPAIGN_SEED:-1}" --minutes 190; }
-vm() { ./scripts/vm-test.sh; }
+vm() { ./scripts/stages/vm.sh; }
 mixed() {
     if [ "$(git rev-parse --is-shallow-repository)" = true ]; then
         echo "SKIPPED: the release before this one is not in a shallow clone: git fetch --unshallow"
         return
     fi
-    SWARM_PREVIOUS=$(./scripts/previous.sh)
+    SWARM_PREVIOUS=$(./scripts/release/previous.sh)
     export SWARM_PREVIOUS
     cargo test --locked --workspace --test e2e -- --test-threads=1 --nocapture mixed:: upgrade_loses_no_request
 }
 migration() { cargo test --locked --workspace --test e2e -- --test-threads=1 --nocapture migration::full::; }
-compose() { ./scripts/compose-test.sh; }
+compose() { ./scripts/stages/compose.sh; }
 # The C library is a second build, so that only the full run has its test.
 libraries() {
     install_c_tools
@@ -160,6 +160,8 @@ today() {
     export LAB_ENGINE
     e2e
 }
+storm() { ./scripts/stages/storm.sh; }
+soak() { ./scripts/stages/soak.sh; }
 release() {
     local target; target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
     ./scripts/release.sh linux
@@ -186,7 +188,7 @@ run() { # stage minutes
     local began=$SECONDS status=0 result used
     used=$(processor_seconds)
     printf '\n== %s (%(%H:%M:%S)T)\n' "$1" -1
-    SWARM_TEST_STAGE=$1 ./scripts/supervise.py --name "$1" --minutes "${MAX_MINUTES:-$2}" \
+    SWARM_TEST_STAGE=$1 ./scripts/lib/supervise.py --name "$1" --minutes "${MAX_MINUTES:-$2}" \
         --advice "Raise the limit with MAX_MINUTES if the machine is slow." ./scripts/test.sh &
     wait $! || status=$?
     case $status in
@@ -243,6 +245,8 @@ run_tier() {
     run clients 45 || failed=1
     run migration 60 || failed=1
     run today 210 || failed=1
+    run storm 120 || failed=1
+    run soak 120 || failed=1
 }
 
 run_part() { # name

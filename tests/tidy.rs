@@ -101,9 +101,8 @@ const LABEL_TABLE: &str = "domain/labels/table.rs";
 const NOT_LABELS: &[&str] =
     &["swarm.service\"", "swarm.invalid\"", "swarm.sock\"", "swarm.disk-usage=\""];
 
-/// Members that may not use async, the clock, randomness or I/O.
-const PURE: &[&str] =
-    &["domain", "state", "planner", "health", "api_types", "template", "yaml", "ui"];
+/// The members that may not use async, the clock, randomness or I/O.
+const PURE_LAYER: &str = "src/pure";
 const IMPURE_WORDS: &[&str] =
     &["async ", "SystemTime", "Instant", "std::fs", "std::net::Tcp", "std::process"];
 
@@ -126,6 +125,8 @@ const UNSTABLE_WORDS: &[&str] = &[
 
 /// The most lines of a file, tests apart: more are hard to keep in mind.
 const MAX_LINES: usize = 500;
+/// The most modules at the top of a member.
+const MAX_MODULES: usize = 25;
 /// The most columns of a comment line; rustfmt limits the code.
 const MAX_COLUMNS: usize = 130;
 /// The most end-to-end tests of the short tier; each takes about a minute of processor time.
@@ -432,9 +433,9 @@ fn public_item(line: &str) -> Option<&str> {
 
 #[test]
 fn pure_members_stay_pure() {
-    let mut problems = Vec::new();
+    let (pure, mut problems) = (entries(&root().join(PURE_LAYER)), Vec::new());
     for (name, text) in library() {
-        if !PURE.contains(&folder(&name)) || is_tests(&name) {
+        if !pure.contains(folder(&name)) || is_tests(&name) {
             continue;
         }
         for (number, line) in production(&text) {
@@ -492,6 +493,31 @@ fn files_are_short_and_say_what_they_are() {
             |line: &&str| line.trim_start().starts_with("//") && line.chars().count() > MAX_COLUMNS;
         for line in text.lines().filter(is_long) {
             problems.push(format!("{name}: a comment of more than {MAX_COLUMNS} columns: {line}"));
+        }
+    }
+    report(&problems);
+}
+
+/// The names in a folder, where `foo.rs` and `foo/` count as one.
+fn entries(dir: &Path) -> BTreeSet<String> {
+    let paths = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths.map(|path| path.file_stem().unwrap().to_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn src_has_only_layers_whose_members_are_small() {
+    let src = root().join("src");
+    let layers = ["base", "clients", "managers", "nodes", "process", "pure"];
+    let expected = layers.into_iter().chain(["lib", "main"]).map(str::to_owned);
+    assert_eq!(entries(&src), expected.collect());
+    let mut problems = Vec::new();
+    for layer in layers {
+        for member in entries(&src.join(layer)) {
+            let mut modules = entries(&src.join(layer).join(&member));
+            modules.retain(|it| it != "Cargo" && it != "lib");
+            if modules.len() > MAX_MODULES {
+                problems.push(format!("{member}: {} modules; group them", modules.len()));
+            }
         }
     }
     report(&problems);

@@ -38,7 +38,7 @@ jobs:
         arguments: >-
           ${{ fromJSON(
             (inputs.tier == 'full' || github.event.schedule == '17 2 * * 0')
-              && '["long", "sim power", "campaign", "vm", "mixed compose migration", "libraries clients", "today"]'
+              && '["long", "sim power", "campaign", "vm", "mixed compose migration", "libraries clients", "today", "storm soak"]'
             || (inputs.tier == 'long' || github.event_name == 'schedule') && '["long"]'
             || '[""]'
           ) }}

@@ -46,7 +46,7 @@ api() { # PROGRAM MANAGERS…
     echo
     ./scripts/lab.sh exec 1 "$program" api login "$(sock 1 swarm)" 10.99.0.1:2376 "$folder" "$(swarm_in "$folder" token create bench)"
 
-    ./scripts/make-image.sh | ./scripts/lab.sh load 2 /dev/stdin swarm/bench >/dev/null
+    ./scripts/lab/make-image.sh | ./scripts/lab.sh load 2 /dev/stdin swarm/bench >/dev/null
     swarm 1 service create --quiet --no-resolve-image --name exec --constraint node.hostname==host-2 swarm/bench sleep 1000000 >/dev/null
     id=$(docker -H "unix://$(sock 2 docker)" ps --quiet --no-trunc --filter label=com.docker.swarm.service.name=exec)
     echo

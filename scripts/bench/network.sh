@@ -55,7 +55,7 @@ network() { # RUNS
     export SWARM_LOG=info,swarm::dispatcher::feed=debug
     # Host 4 is a node of Docker Swarm, which refuses engines with --live-restore and by default queries a registry for every task.
     LAB_DOCKERD='' DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 ./scripts/lab.sh hosts 4 >/dev/null
-    ./scripts/make-image.sh >"$LAB_STATE/image.tar"
+    ./scripts/lab/make-image.sh >"$LAB_STATE/image.tar"
     for k in 1 2 3 4; do ./scripts/lab.sh load $k "$LAB_STATE/image.tar" swarm/bench >/dev/null; done
     swarm 1 init --advertise-addr 10.99.0.1 >/dev/null
     docker -H "unix://$(sock 4 docker)" swarm init --advertise-addr 10.99.0.4 >/dev/null

@@ -13,7 +13,7 @@ write_app() {
     local app=$LAB_STATE/app side image
     mkdir -p "$app/context/www" "$app/base"
     random_text 200 >"$app/base/library"
-    { ./scripts/make-image.sh >"$app/base.tar"; tar -rf "$app/base.tar" -C "$app/base" library; }
+    { ./scripts/lab/make-image.sh >"$app/base.tar"; tar -rf "$app/base.tar" -C "$app/base" library; }
     laptop docker import base.tar base >/dev/null
     random_text 4 >"$app/context/www/assets"
     printf '%s\n' 'FROM base' 'COPY www /www' 'STOPSIGNAL SIGKILL' 'CMD ["httpd", "-f", "-h", "/www"]' >"$app/context/Dockerfile"
@@ -36,7 +36,7 @@ start_docker_swarm() {
     docker -H "unix://$(sock 4 docker)" swarm init --advertise-addr 10.99.0.4
     token=$(docker -H "unix://$(sock 4 docker)" swarm join-token --quiet manager)
     for k in 5 6; do docker -H "unix://$(sock $k docker)" swarm join --token "$token" 10.99.0.4:2377; done
-    ./scripts/make-image.sh docker-registry | ./scripts/lab.sh load 4 /dev/stdin registry
+    ./scripts/lab/make-image.sh docker-registry | ./scripts/lab.sh load 4 /dev/stdin registry
     printf '%s\n' 'version: 0.1' 'storage: {filesystem: {rootdirectory: /data}}' "http: {addr: ':5000'}" >"$LAB_STATE/registry.yml"
     docker -H "unix://$(sock 4 docker)" service create --quiet --name registry --no-resolve-image --network host \
         --constraint node.hostname==host-4 --mount source=registry,target=/data \
@@ -68,7 +68,7 @@ measure_change() { # side first-host line
 measure_memory() { # MiB
     local k client peaks=()
     random_text "$1" >"$LAB_STATE/app/base/library"
-    ./scripts/make-image.sh >"$LAB_STATE/app/base.tar"
+    ./scripts/lab/make-image.sh >"$LAB_STATE/app/base.tar"
     tar -rf "$LAB_STATE/app/base.tar" -C "$LAB_STATE/app/base" library
     laptop docker import base.tar "size-$1" >/dev/null
     # shellcheck disable=SC2016 # The shell in the host expands the command.

@@ -21,7 +21,7 @@ tunnels() {
 two_hosts() {
     local k
     ./scripts/lab.sh up 2 --managers 1 >/dev/null
-    for k in 1 2; do ./scripts/make-image.sh | ./scripts/lab.sh load $k /dev/stdin swarm/bench >/dev/null; done
+    for k in 1 2; do ./scripts/lab/make-image.sh | ./scripts/lab.sh load $k /dev/stdin swarm/bench >/dev/null; done
     pair plain
 }
 # A network with the services NAME-client on host 1 and NAME-server on host 2.

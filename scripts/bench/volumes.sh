@@ -8,7 +8,7 @@ volumes() { # MIB RUNS
     local from=1 to=2 run where began plain=() settled=() ours=() pauses=() moves=()
     command -v rsync >/dev/null || DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install -y -qq rsync >/dev/null
     ./scripts/lab.sh up 2 --managers 1 >/dev/null
-    for run in 1 2; do ./scripts/make-image.sh | ./scripts/lab.sh load $run /dev/stdin swarm/bench >/dev/null; done
+    for run in 1 2; do ./scripts/lab/make-image.sh | ./scripts/lab.sh load $run /dev/stdin swarm/bench >/dev/null; done
     spent() { awk -v a="$1" -v b="$(now)" 'BEGIN {printf "%.2f\n", (b - a) / 1e9}'; }
     on() { ./scripts/lab.sh exec "$@"; }
     # Starts the service, which changes twenty pages a second in the first FILES files.

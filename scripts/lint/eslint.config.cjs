@@ -1,4 +1,4 @@
-// The ESLint configuration of scripts/lint.sh. It is a CommonJS module because only `require` finds packages through NODE_PATH.
+// The ESLint configuration of scripts/lint/lint.sh. It is a CommonJS module because only `require` finds packages through NODE_PATH.
 const js = require("@eslint/js");
 const globals = require("globals");
 

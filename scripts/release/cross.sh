@@ -15,5 +15,5 @@ for target in "$@"; do
     *) echo "release/cross.sh: unknown target $target; see scripts/release/cross.sh --help" >&2; exit 2 ;;
     esac
     echo "== $target"
-    CARGO_PROFILE_DEV_DEBUG=false ./scripts/zig-cargo.sh "$target" "$command" --locked --bins --no-default-features --features cli
+    CARGO_PROFILE_DEV_DEBUG=false ./scripts/release/zig-cargo.sh "$target" "$command" --locked --bins --no-default-features --features cli
 done

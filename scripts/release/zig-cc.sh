@@ -1,5 +1,5 @@
 #!/bin/bash
-# The C compiler and the linker of scripts/zig-cargo.sh: runs `zig cc` for ZIG_TARGET. zig has the C libraries of all targets,
+# The C compiler and the linker of scripts/release/zig-cargo.sh: runs `zig cc` for ZIG_TARGET. zig has the C libraries of all targets,
 # so no SDK is needed. Arguments for other tools are translated or dropped.
 set -euo pipefail
 arguments=()

@@ -59,7 +59,7 @@ class Cluster:
         shutil.copytree(Path(__file__).parent, self._shared / "campaign")
         (self._shared / "records").touch()
         image = self.lab.state / "image.tar"
-        run("sh", "-c", '"$0" >"$1"', ROOT / "scripts/make-image.sh", image)
+        run("sh", "-c", '"$0" >"$1"', ROOT / "scripts/lab/make-image.sh", image)
         for host in self.hosts:
             self.lab.act("load", host, image, IMAGE)
         self._create("app", f"--replicas 0 --publish {APP_PORT}:{APP_PORT} --route http://{ROUTE} --route-port {APP_PORT} "

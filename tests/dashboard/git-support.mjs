@@ -66,4 +66,4 @@ export async function fillRepository(form, url, { token } = {}) {
 }
 
 /** Returns the files of the test image as a tar archive, for a build `FROM scratch`, which asks no registry. */
-export const busyboxArchive = () => execFileSync(new URL("../../scripts/make-image.sh", import.meta.url).pathname, { maxBuffer: Infinity });
+export const busyboxArchive = () => execFileSync(new URL("../../scripts/lab/make-image.sh", import.meta.url).pathname, { maxBuffer: Infinity });

@@ -1,6 +1,6 @@
 // What the dashboard's tests share: a running lab with the stacks in fixture/, `swarm dashboard`, and Chromium.
 //
-// scripts/dashboard-test.sh runs the tests beside the lab's hosts. With DASHBOARD_FILES=src/pure/ui, the browser gets scripts and styles
+// scripts/dashboard/test.sh runs the tests beside the lab's hosts. With DASHBOARD_FILES=src/pure/ui, the browser gets scripts and styles
 // from that folder in place of those in the program, so that a change to them needs no build.
 
 import assert from "node:assert/strict";
@@ -37,7 +37,7 @@ export const lab = (...args) => promisify(execFile)(new URL("../../scripts/lab.s
 
 /** Gives the lab's first host a stand-in for an official image such as postgres:17, unless it has it. */
 export async function importImage(name) {
-  assert(process.env.DASHBOARD_IMAGES.split(" ").includes(name.split(":")[0]), `add ${name} to scripts/dashboard-test.sh`);
+  assert(process.env.DASHBOARD_IMAGES.split(" ").includes(name.split(":")[0]), `add ${name} to scripts/dashboard/test.sh`);
   await lab("exec", 1, "docker", "-H", "unix:///run/docker.sock", "image", "inspect", name)
     .catch(() => promisify(execFile)(new URL("../e2e/examples/images.sh", import.meta.url).pathname, [name], { maxBuffer: Infinity }));
 }

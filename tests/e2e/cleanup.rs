@@ -84,7 +84,7 @@ fn a_killed_host_closes_its_connections_and_a_stopped_one_does_not() {
 fn the_test_engine_removes_a_paused_container_after_its_own_crash() {
     let scratch = tempfile::tempdir_in("/var/tmp").unwrap();
     let script = r#"
-        set -euo pipefail; . scripts/lib.sh
+        set -euo pipefail; . scripts/lib/common.sh
         crash() {
             export DOCKER_HOST=$SWARM_TEST_DOCKER
             docker pause "$(docker run --detach --name paused --network none busybox sleep 1000)"
@@ -93,7 +93,7 @@ fn the_test_engine_removes_a_paused_container_after_its_own_crash() {
         }
         with_engine crash"#;
     // The supervisor fails if a process, mount or frozen cgroup remains.
-    let mut command = crate::lab::script("supervise.py");
+    let mut command = crate::lab::script("lib/supervise.py");
     command.args(["bash", "-c", script]).current_dir(env!("CARGO_MANIFEST_DIR"));
     let said = CommandOutput::from(command.env("SWARM_SCRATCH", scratch.path()).output().unwrap());
     assert!(said.ok && said.out.ends_with("paused"), "{said:?}");
@@ -103,7 +103,7 @@ fn the_test_engine_removes_a_paused_container_after_its_own_crash() {
 #[test]
 fn a_process_that_survives_sigkill_is_named() {
     // Process 1 of a PID namespace ignores SIGKILL from within it.
-    let script = ". scripts/cleanup.sh; kill_processes owner echo 1";
+    let script = ". scripts/lib/cleanup.sh; kill_processes owner echo 1";
     let mut command = Command::new("unshare");
     command.args(["--pid", "--fork", "--mount-proc", "bash", "-c", script]);
     command.current_dir(env!("CARGO_MANIFEST_DIR")).env("KILL_TIMEOUT_SECONDS", "1");

@@ -36,7 +36,10 @@ fn write_folder(lab: &Lab) {
     for directory in ["web", "static"] {
         std::fs::create_dir_all(folder.join(directory)).unwrap();
     }
-    lab.laptop(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/make-image.sh >shop/web/root.tar"));
+    lab.laptop(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/scripts/lab/make-image.sh >shop/web/root.tar"
+    ));
     std::fs::write(folder.join("web/Dockerfile"), DOCKERFILE).unwrap();
     std::fs::write(folder.join("compose.yaml"), COMPOSE_FILE).unwrap();
     lab.laptop(

@@ -284,7 +284,7 @@ impl Lab {
         let tar = image_tar();
         let made: CommandOutput = Command::new("sh")
             .arg("-c")
-            .arg(format!("{}/scripts/make-image.sh > {}", root().display(), tar.display()))
+            .arg(format!("{}/scripts/lab/make-image.sh > {}", root().display(), tar.display()))
             .output()
             .unwrap()
             .into();
@@ -327,7 +327,7 @@ impl Lab {
         Command::new("ip").args(line).args(command).output().unwrap().into()
     }
 
-    /// Runs Node with Playwright and Chromium beside the hosts (`scripts/dashboard-test.sh`), prints its output, and checks that
+    /// Runs Node with Playwright and Chromium beside the hosts (`scripts/dashboard/test.sh`), prints its output, and checks that
     /// it succeeds. Skips that if the tools cannot be installed.
     pub(crate) fn browser(&self, arguments: &[&str]) {
         let find = ["-c", "command -v chromium-headless-shell || command -v chromium"];
@@ -336,7 +336,7 @@ impl Lab {
                 "this machine has no Chromium: apt-get install chromium-headless-shell",
             );
         } else if tool("node-modules").is_some() {
-            let run = script("dashboard-test.sh").args(arguments).output();
+            let run = script("dashboard/test.sh").args(arguments).output();
             let CommandOutput { ok, out, err } = run.unwrap().into();
             println!("{out}");
             assert!(ok, "{arguments:?}: {err}");

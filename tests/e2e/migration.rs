@@ -66,7 +66,7 @@ fn deploy(lab: &Lab, file: &Value, replicas: &[&str]) {
 /// first has a copy of its volume that is newer but not in use.
 fn deploy_shop(lab: &Lab, hosts: usize) -> Vec<registry::Registry> {
     lab.laptop(&format!(
-        "{}/scripts/make-image.sh >{}",
+        "{}/scripts/lab/make-image.sh >{}",
         env!("CARGO_MANIFEST_DIR"),
         image_tar().display()
     ));

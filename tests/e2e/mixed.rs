@@ -1,5 +1,5 @@
 //! Two releases in one cluster: the current one and the previous one, whose binary `SWARM_PREVIOUS`
-//! names (`scripts/previous.sh` builds it).
+//! names (`scripts/release/previous.sh` builds it).
 
 use std::path::{Path, PathBuf};
 

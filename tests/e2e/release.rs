@@ -79,7 +79,7 @@ fn shell(directory: &Path, line: &str) {
 fn install_script_needs_no_root_and_installs_only_a_verified_program() {
     let (release, user) = (tempfile::tempdir().unwrap(), User::new());
     let archive = format!("swarm-{VERSION}-linux-{}.tar.gz", std::env::consts::ARCH);
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/install.sh");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/release/install.sh");
     shell(
         release.path(),
         &format!(

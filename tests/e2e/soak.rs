@@ -1,4 +1,4 @@
-//! The soak test (`scripts/soak.sh`): under continuous use, the resource usage of managers, workers and proxies levels off.
+//! The soak test (`scripts/stages/soak.sh`): under continuous use, the resource usage of managers, workers and proxies levels off.
 #![expect(clippy::disallowed_methods, reason = "it runs for a real time")]
 
 mod gauges;

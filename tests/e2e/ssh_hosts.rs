@@ -32,7 +32,7 @@ fn logins(host: usize) -> usize {
 
 /// Runs a task on every node, and checks that each gets a large file from all others.
 fn assert_tasks_reach_each_other(lab: &Lab, hosts: &[usize], network: &str) {
-    let make_image = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/make-image.sh");
+    let make_image = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/lab/make-image.sh");
     lab.laptop(&format!("{make_image} | docker import - {IMAGE}; swarm image push {IMAGE} web"));
     let name = format!("on-{network}");
     lab.laptop(&format!(

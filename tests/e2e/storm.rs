@@ -1,7 +1,7 @@
 //! Promise P15: three managers carry a large cluster without an election, in bounded memory, and without replacing
 //! healthy tasks: while it is deployed, under many reports, when the leader is killed, and when a tenth of the nodes fails.
 //!
-//! The managers are real, the nodes are a [`crowd`](crate::crowd). `./scripts/storm.sh` tests the
+//! The managers are real, the nodes are a [`crowd`](crate::crowd). `./scripts/stages/storm.sh` tests the
 //! whole promise. In continuous integration the daemons are not optimised and share the machine, so
 //! that the crowd is smaller, and elections and replaced tasks are permitted.
 #![expect(clippy::disallowed_methods, reason = "it measures real times")]
@@ -27,7 +27,7 @@ const ANSWER_PROBES: &str = "table ip crowd { chain output { type nat hook outpu
 /// How long a phase may take.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A number from the environment (`scripts/storm.sh` sets it).
+/// A number from the environment (`scripts/stages/storm.sh` sets it).
 fn number<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str, default: T) -> T {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }

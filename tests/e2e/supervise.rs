@@ -1,4 +1,4 @@
-//! `scripts/supervise.py`, which runs the stages of `test.sh`, the storm and the benchmarks.
+//! `scripts/lib/supervise.py`, which runs the stages of `test.sh`, the storm and the benchmarks.
 
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
@@ -14,7 +14,7 @@ use crate::lab::{CommandOutput, name, script, state};
 const LAB_WITH_PAUSED_CONTAINER: &str = r#"
     set -e
     scripts/lab.sh hosts 1
-    scripts/make-image.sh | scripts/lab.sh load 1 /dev/stdin image >/dev/null
+    scripts/lab/make-image.sh | scripts/lab.sh load 1 /dev/stdin image >/dev/null
     docker() { scripts/lab.sh exec 1 docker "$@"; }
     docker run --detach --name paused --network none image sleep 2$$ >/dev/null
     until pid=$(pgrep -xf "sleep 2$$"); do sleep 0.1; done
@@ -23,7 +23,7 @@ const LAB_WITH_PAUSED_CONTAINER: &str = r#"
 "#;
 
 fn supervise(options: &[&str], shell_script: &str) -> Command {
-    let mut command = script("supervise.py");
+    let mut command = script("lib/supervise.py");
     command.args(options).args(["bash", "-c", shell_script]);
     command.current_dir(env!("CARGO_MANIFEST_DIR"));
     command
@@ -112,9 +112,9 @@ fn the_memory_limit_applies_to_all_processes_together() {
 #[test]
 fn scripts_refuse_wrong_sizes_and_limits_before_they_build() {
     for (file, argument, limit, expected) in [
-        ("storm.sh", "many", "8", "NODES: expected"),
-        ("storm.sh", "10", "8G", "MAX_GIB: expected"),
-        ("soak.sh", "long", "8", "MINUTES: expected"),
+        ("stages/storm.sh", "many", "8", "NODES: expected"),
+        ("stages/storm.sh", "10", "8G", "MAX_GIB: expected"),
+        ("stages/soak.sh", "long", "8", "MINUTES: expected"),
         ("test.sh", "lonng", "8", "unknown stage 'lonng'"),
         ("test.sh", "part", "8", "missing part"),
         ("bench.sh", "plann", "8", "found 'plann'"),

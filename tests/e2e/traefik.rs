@@ -10,7 +10,7 @@ fn run_proxy_suite(suite: &str, needed_tool: &str) {
     let Some(_) = tool(needed_tool) else { return };
     let _lab = Lab::cluster(1, 1);
     let CommandOutput { ok, out, err } =
-        script("proxy-test.sh").arg(suite).output().unwrap().into();
+        script("stages/proxy.sh").arg(suite).output().unwrap().into();
     assert!(ok, "{out}\n{err}");
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Every target has a corpus (`tests/fuzz/corpus/<target>/`), which each run replays and then
 //! mutates: bytes are flipped, cut, repeated and spliced; texts get words of their own syntax; JSON
-//! is changed as a tree. A run takes seconds by default; `scripts/fuzz.sh` sets a longer time. An
+//! is changed as a tree. A run takes seconds by default; `scripts/stages/fuzz.sh` sets a longer time. An
 //! input that fails is saved in the corpus, and the failure names the command that repeats it
 //! (docs/contributing/decisions.md#fuzzing).
 
@@ -110,7 +110,7 @@ fn save_failing_input(target: &Target, input: &[u8], what: &str) -> ! {
     let path = dir.join(format!("crash-{name}"));
     std::fs::write(&path, input).unwrap();
     panic!(
-        "target {}: {what}\ninput: {}\nrepeat: ./scripts/fuzz.sh --target {} --seconds 0",
+        "target {}: {what}\ninput: {}\nrepeat: ./scripts/stages/fuzz.sh --target {} --seconds 0",
         target.name,
         path.display(),
         target.name

@@ -1,4 +1,4 @@
-//! The committed header of the C library must match `src/clients/c`; `scripts/gen-header.sh` generates it again.
+//! The committed header of the C library must match `src/clients/c`; `scripts/fix.sh` generates it again.
 
 use std::path::Path;
 
@@ -34,5 +34,5 @@ fn header_is_fresh() {
         std::fs::write(&committed, &fresh).unwrap();
     }
     let is_fresh = std::fs::read_to_string(&committed).is_ok_and(|text| text == fresh);
-    assert!(is_fresh, "src/clients/c/containerv.h is stale: run scripts/gen-header.sh");
+    assert!(is_fresh, "src/clients/c/containerv.h is stale: run scripts/fix.sh");
 }

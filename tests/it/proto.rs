@@ -1,4 +1,4 @@
-//! The committed protobuf code must match `proto/`; `scripts/gen-proto.sh` generates it again.
+//! The committed protobuf code must match `proto/`; `scripts/fix.sh` generates it again.
 
 use std::path::{Path, PathBuf};
 
@@ -35,6 +35,6 @@ fn generated_code_is_fresh() {
         }
         let committed = std::fs::read_to_string(&target).unwrap_or_default();
         let fresh = std::fs::read_to_string(&file).unwrap();
-        assert!(committed == fresh, "{} is stale: run scripts/gen-proto.sh", target.display());
+        assert!(committed == fresh, "{} is stale: run scripts/fix.sh", target.display());
     }
 }

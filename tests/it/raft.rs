@@ -77,10 +77,11 @@ fn identity(state_dir: &Path, env: &Env) -> TlsIdentityHandle {
     TlsIdentityHandle::new(credentials.identity(&env.clock).unwrap())
 }
 
-/// Runs a manager instead of a test, if the environment names one.
+/// Runs the manager that the environment names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a program that the tests of this file start"]
 async fn a_manager() {
-    let Ok(root) = std::env::var(ROOT) else { return };
+    let root = std::env::var(ROOT).unwrap();
     let number: u8 = std::env::var(NUMBER).unwrap().parse().unwrap();
     let addrs: Vec<SocketAddr> =
         std::env::var(ADDRS).unwrap().split(',').map(|addr| addr.parse().unwrap()).collect();
@@ -173,7 +174,7 @@ impl Managers {
     fn run(&mut self, index: usize) {
         let addrs: Vec<String> = self.addrs.iter().map(ToString::to_string).collect();
         let process = Command::new(std::env::current_exe().unwrap())
-            .args(["raft::a_manager", "--exact", "--nocapture"])
+            .args(["raft::a_manager", "--exact", "--ignored", "--nocapture"])
             .env(ROOT, self.root.path())
             .env(NUMBER, (index + 1).to_string())
             .env(ADDRS, addrs.join(","))

@@ -1,6 +1,6 @@
 //! The protobuf boundary: generated types and their conversions to and from domain values.
 //!
-//! `scripts/gen-proto.sh` generates `gen/` from `proto/`; the generated files are committed and
+//! `scripts/fix.sh` generates `gen/` from `proto/`; the generated files are committed and
 //! never edited.
 //!
 //! Fields are only ever appended, because other releases read these messages from the network and from disk.

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Calls block until their result is ready, and may come from any thread. Every object that a function returns stays in
-//! `allocations`, keyed by its address, until the caller frees it. `scripts/gen-header.sh` generates the header from the
+//! `allocations`, keyed by its address, until the caller frees it. `scripts/fix.sh` generates the header from the
 //! types and functions here.
 #![cfg(unix)]
 #![warn(missing_docs, reason = "the comments are those of `containerv.h`")]

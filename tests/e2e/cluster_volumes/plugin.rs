@@ -87,7 +87,7 @@ impl TestPlugin {
             std::fs::create_dir_all(path).unwrap();
         }
         let image = source.join("image.tar");
-        std::fs::write(&image, lab::script("make-image.sh").output().unwrap().stdout).unwrap();
+        std::fs::write(&image, lab::script("lab/make-image.sh").output().unwrap().stdout).unwrap();
         assert!(
             Command::new("tar")
                 .arg("-xf")

@@ -14,8 +14,8 @@ cd "$work/root"
 
 engine() { "$scripts/lab.sh" exec 1 docker -H unix:///run/docker.sock "$@"; }
 unpack() { # package…
-    [ -z "${INSTALL_ONLY:-}" ] || { "$scripts/make-image.sh" "$@" >/dev/null; exit; }
-    "$scripts/make-image.sh" "$@" | tar -x
+    [ -z "${INSTALL_ONLY:-}" ] || { "$scripts/lab/make-image.sh" "$@" >/dev/null; exit; }
+    "$scripts/lab/make-image.sh" "$@" | tar -x
 }
 add_user() { # name id
     echo "$1:x:$2:$2::/:/bin/sh" >>etc/passwd

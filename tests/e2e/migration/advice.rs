@@ -19,7 +19,7 @@ pub(super) fn output(lab: &Lab, line: &str) -> String {
 /// Gives the first two hosts the image.
 pub(super) fn import_image(lab: &Lab) {
     let tar = image_tar().display().to_string();
-    lab.laptop(&format!("{}/scripts/make-image.sh >{tar}", env!("CARGO_MANIFEST_DIR")));
+    lab.laptop(&format!("{}/scripts/lab/make-image.sh >{tar}", env!("CARGO_MANIFEST_DIR")));
     for host in [1, 2] {
         lab.docker(host, &["import", &tar, IMAGE]);
     }

@@ -49,7 +49,7 @@ fn write_stack_file() {
 
 pub(super) fn load_busybox(lab: &Lab, hosts: usize) {
     lab.laptop(&format!(
-        "{}/scripts/make-image.sh >{}",
+        "{}/scripts/lab/make-image.sh >{}",
         env!("CARGO_MANIFEST_DIR"),
         image_tar().display()
     ));

@@ -93,7 +93,7 @@ mod full {
     #[test]
     fn a_shutdown_by_systemd_loses_no_write() {
         let Some(lab) = Lab::bare(3, "") else { return };
-        let make_image = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/make-image.sh");
+        let make_image = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/lab/make-image.sh");
         lab.laptop(&format!(
             "set -e; swarm init ssh://root@host-1; swarm node add ssh://root@host-2
              swarm node update --availability pause host-1

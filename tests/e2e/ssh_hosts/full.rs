@@ -157,7 +157,7 @@ fn upgrade_loses_no_request_and_stops_at_a_node_that_fails() {
     lab.laptop("swarm init --autolock --binary old ssh://root@host-1");
     lab.laptop("swarm node add --binary old --manager ssh://root@host-2 ssh://root@host-3");
     lab.laptop("swarm node add --binary old ssh://root@host-4; swarm node update --label-rm swarm.ssh host-4");
-    let make_image = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/make-image.sh");
+    let make_image = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/lab/make-image.sh");
     lab.laptop(&format!(
         "{make_image} | docker import - {IMAGE}; docker save -o image.tar {IMAGE}"
     ));

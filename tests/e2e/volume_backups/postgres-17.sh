@@ -12,7 +12,7 @@ umask 022
 mkdir -p "$work/root$prefix"
 cd "$work/root"
 
-"$scripts/make-image.sh" | tar -x
+"$scripts/lab/make-image.sh" | tar -x
 tar -C "$prefix" -c --exclude='*.a' --exclude=man --exclude=doc --exclude=terminfo bin lib share | tar -C ".$prefix" -x
 ldd "$prefix"/bin/{postgres,psql,pg_dump,initdb} | grep -oP '\s\K/(usr/)?lib\S+' | sort -u |
     xargs cp --dereference --parents --target-directory=.

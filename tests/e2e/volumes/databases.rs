@@ -43,7 +43,7 @@ pub(super) fn load_image(lab: &Lab) {
 /// Makes an image of Debian packages, and loads it on the three hosts of a lab.
 pub(crate) fn load_packages(lab: &Lab, image: &str, packages: &[&str]) {
     let (tar, copy) = (state().join("databases.tar"), state().join("databases-copy.tar"));
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/make-image.sh");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/lab/make-image.sh");
     let file = std::fs::File::create(&tar).unwrap();
     let made = Command::new(script).args(packages).stdout(file).status().unwrap();
     assert!(made.success(), "no image of {packages:?}");

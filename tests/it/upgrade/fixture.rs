@@ -1,5 +1,5 @@
 //! This release must open the state directories of managers that earlier releases wrote: record,
-//! key, snapshot, log, backup. `scripts/make-fixture.sh` creates such a fixture; existing ones
+//! key, snapshot, log, backup. `scripts/release/make-fixture.sh` creates such a fixture; existing ones
 //! never change.
 
 use std::io::Write as _;

@@ -3,26 +3,26 @@
 # certificates and serve requests without pause. The test fails if memory, open files, disk space, firewall rules, the engine's
 # objects or the time of a planning pass keep growing.
 #
-#   scripts/soak.sh [MINUTES]   30 minutes; a run of less than 15 only prints its measurements
+#   scripts/stages/soak.sh [MINUTES]   30 minutes; a run of less than 15 only prints its measurements
 #
 # It tests the `dist` build, or the program that SWARM_TEST_PROGRAM names.
 #
 # After the build, the run is stopped when all its processes together use more than 8 GiB, or 15 minutes after its planned end.
 # MAX_GIB and MAX_MINUTES set other limits.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-. scripts/lib.sh
-usage() { sed -n '2,/^set /s/^# \{0,1\}//p' scripts/soak.sh; }
+cd "$(dirname "$0")/../.."
+. scripts/lib/common.sh
+usage() { sed -n '2,/^set /s/^# \{0,1\}//p' scripts/stages/soak.sh; }
 case ${1:-} in -h | --help | help) usage; exit ;; esac
 export SOAK_MINUTES=${1:-30}
 check_count MINUTES "$SOAK_MINUTES"
 check_limits
 install_tools
 if [ -z "${SWARM_TEST_PROGRAM:-}" ]; then
-    ./scripts/supervise.py --name soak cargo build --locked --profile dist --quiet
+    ./scripts/lib/supervise.py --name soak cargo build --locked --profile dist --quiet
     SWARM_TEST_PROGRAM=$(realpath "${CARGO_TARGET_DIR:-target}")/dist/swarm
     export SWARM_TEST_PROGRAM
 fi
 test=(cargo test --locked --workspace --quiet --test e2e)
-./scripts/supervise.py --name soak "${test[@]}" --no-run
+./scripts/lib/supervise.py --name soak "${test[@]}" --no-run
 run_limited soak 8 $((SOAK_MINUTES + 15)) "${test[@]}" -- --exact soak::resource_usage_levels_off --nocapture

@@ -1,9 +1,9 @@
 #!/bin/bash
 # Runs cargo for another system, with zig as the C compiler and linker. Needs rustup and micromamba. Builds in target/cross.
 #
-#   scripts/zig-cargo.sh TARGET COMMAND [ARGUMENT…]
+#   scripts/release/zig-cargo.sh TARGET COMMAND [ARGUMENT…]
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 target=${1:?missing target} command=${2:?missing command of cargo}; shift 2
 archiver="zig ar"
 case $target in

@@ -1,11 +1,11 @@
 #!/bin/bash
 # Lints everything that is not Rust, and installs the linters below target/tools. Changes no source files.
 #
-#   scripts/lint.sh              all languages
-#   scripts/lint.sh LANGUAGE…    only these: shell (shellcheck), python (ruff, mypy), javascript (eslint, tsc)
+#   scripts/lint/lint.sh              all languages
+#   scripts/lint/lint.sh LANGUAGE…    only these: shell (shellcheck), python (ruff, mypy), javascript (eslint, tsc)
 set -euo pipefail
-cd "$(dirname "$0")/.."
-. scripts/lib.sh
+cd "$(dirname "$0")/../.."
+. scripts/lib/common.sh
 
 # Prints the source files that have one of the extensions, or whose shebang line names one of the interpreters.
 source_files() { # extensions interpreters, both as regular expressions
@@ -50,7 +50,7 @@ lint_javascript() {
     echo '{"extends": "'"$PWD"'/scripts/lint/tsconfig.json", "compilerOptions": {"paths": {"*": ["./node_modules/*"]}}}' \
         >"$modules/../tsconfig.json"
     check tsc "$modules/.bin/tsc" --project "$modules/../tsconfig.json"
-    check "vendored libraries" ./scripts/vendor-ui.sh --check
+    check "vendored libraries" ./scripts/dashboard/vendor.sh --check
 }
 
 # Runs a linter and records its failure, so that one run reports the findings of all linters.
@@ -66,7 +66,7 @@ for language in "$@"; do
     shell) lint_shell ;;
     python) lint_python ;;
     javascript) lint_javascript ;;
-    *) sed -n '2,5s/^# \{0,1\}//p' scripts/lint.sh >&2; exit 2 ;;
+    *) sed -n '2,5s/^# \{0,1\}//p' scripts/lint/lint.sh >&2; exit 2 ;;
     esac
 done
 [ ${#failed[@]} = 0 ] || { echo "lint: failed: ${failed[*]}" >&2; exit 1; }

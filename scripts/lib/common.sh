@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Functions that the scripts share: installation of tools, limits, and a private Docker Engine. To be sourced; needs root.
 SWARM_SCRATCH=${SWARM_SCRATCH:-/var/tmp/swarm-scratch}
-. scripts/cleanup.sh
+. scripts/lib/cleanup.sh
 
 # Prints the missing Debian packages that a node needs, and those that build swarm and the image of make-image.sh.
 missing_node_packages() {
@@ -105,7 +105,7 @@ with_engine() {
     local dir=$SWARM_SCRATCH/engine name pid status=0 deadline=$((SECONDS + 120))
     name=$(engine_name)
     mkdir -p "$dir"
-    register_cleanup "$dir" env SWARM_SCRATCH="$SWARM_SCRATCH" bash -c '. scripts/lib.sh; remove_engine'
+    register_cleanup "$dir" env SWARM_SCRATCH="$SWARM_SCRATCH" bash -c '. scripts/lib/common.sh; remove_engine'
     # The machine may run an engine too. This one shares neither its settings nor its containerd, and --bridge=none would delete
     # its docker0. The default cgroup driver under systemd accepts only a slice as the parent.
     echo '{"exec-opts": ["native.cgroupdriver=cgroupfs"], "iptables": false, "ip6tables": false}' >"$dir/daemon.json"
@@ -125,7 +125,7 @@ with_engine() {
         fi
         sleep 0.05
     done
-    ./scripts/make-image.sh | docker -H "unix://$dir/docker.sock" import - busybox:latest >/dev/null
+    ./scripts/lab/make-image.sh | docker -H "unix://$dir/docker.sock" import - busybox:latest >/dev/null
     SWARM_TEST_DOCKER="unix://$dir/docker.sock" "$@" || status=$?
     remove_engine $pid || status=$?
     return $status
@@ -149,7 +149,7 @@ engine_name() { echo "swe-$(cksum <<<"$SWARM_SCRATCH" | cut -d' ' -f1)"; }
 # Runs a command that is stopped at a limit of memory or time. MAX_GIB and MAX_MINUTES override the limits.
 run_limited() { # name GiB minutes command…
     local name=$1 gib=${MAX_GIB:-$2} minutes=${MAX_MINUTES:-$3}; shift 3
-    ./scripts/supervise.py --name "$name" --memory-gib "$gib" --minutes "$minutes" \
+    ./scripts/lib/supervise.py --name "$name" --memory-gib "$gib" --minutes "$minutes" \
         --advice "Choose a smaller size, or raise the limit with MAX_GIB or MAX_MINUTES." "$@"
 }
 

@@ -3,13 +3,13 @@
 # them whose tasks find and reach each other by name. The hosts run on a private Docker Engine in its own namespaces, so that
 # the test changes neither this machine's network nor its engine, and killing one process stops everything.
 #
-#   scripts/compose-test.sh           up, test, down; installs docker-compose where there is none
-#   scripts/compose-test.sh --keep    keeps the hosts running until Ctrl-C, and prints how to reach them
+#   scripts/stages/compose.sh           up, test, down; installs docker-compose where there is none
+#   scripts/stages/compose.sh --keep    keeps the hosts running until Ctrl-C, and prints how to reach them
 #
 # Environment: SWARM_BIN (the binary; default the debug build), SWARM_SCRATCH (the directory for the engine's data).
 set -euo pipefail
-cd "$(dirname "$0")/.."
-. scripts/lib.sh
+cd "$(dirname "$0")/../.."
+. scripts/lib/common.sh
 fail() { echo "compose: $*" >&2; exit 1; }
 [ "$(id -u)" = 0 ] || fail "run as root: it starts a Docker Engine and creates network interfaces"
 SWARM_BIN=$(realpath -m "${SWARM_BIN:-${CARGO_TARGET_DIR:-target}/debug/swarm}")
@@ -150,7 +150,7 @@ fetch() { in_task "$1" timeout 5 wget -q -O - "http://$2/"; }
 
 check_service() {
     local k address found names
-    for k in 1 2 3; do scripts/make-image.sh | host_load "$k"; done
+    for k in 1 2 3; do scripts/lab/make-image.sh | host_load "$k"; done
     swarm 1 service create --no-resolve-image --name web --replicas 3 compose/web \
         sh -c 'hostname > /www/index.html; exec httpd -f -p 80 -h /www' >/dev/null
     until_true 90 "web has 3/3 replicas" replicas_are 3/3
@@ -176,7 +176,7 @@ install_compose
 # Only one run at a time: a second one would use the same data directory.
 mkdir -p "$SWARM_SCRATCH"
 exec 8<"$SWARM_SCRATCH"
-flock --nonblock 8 || fail "another compose-test.sh is running: set SWARM_SCRATCH to run a second one"
+flock --nonblock 8 || fail "another stages/compose.sh is running: set SWARM_SCRATCH to run a second one"
 rm -rf "$DIR"
 trap down EXIT
 trap 'exit 130' INT TERM

@@ -2,12 +2,12 @@
 # Tests the reverse proxy with real clients and servers, in a running lab of one host that has the image swarm/test.
 # SWARM_BIN, LAB_NAME and LAB_STATE select the lab, as for scripts/lab.sh.
 #
-#   scripts/proxy-test.sh headers    compares every header with what Traefik sends for the same labels
-#   scripts/proxy-test.sh uploads    uploads to servers that respond before they have read the request body
+#   scripts/stages/proxy.sh headers    compares every header with what Traefik sends for the same labels
+#   scripts/stages/proxy.sh uploads    uploads to servers that respond before they have read the request body
 #
 # PROXY_SEED selects other generated cases.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 suite=${1:?missing suite: headers or uploads}
 on_host() { scripts/lab.sh exec 1 "$@"; }
 outside() { ip netns exec "${LAB_NAME:-swl}-ul" "$@"; }

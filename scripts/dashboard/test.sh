@@ -1,14 +1,14 @@
 #!/bin/bash
 # Runs Node with the dashboard's test tools beside the hosts of a running lab (lab.sh), whose hosts have the image swarm/test.
 #
-#   scripts/dashboard-test.sh fixture     deploys the stacks that the tests expect
-#   scripts/dashboard-test.sh ARGUMENT…   runs node, such as with --test tests/dashboard/logs.test.mjs
+#   scripts/dashboard/test.sh fixture     deploys the stacks that the tests expect
+#   scripts/dashboard/test.sh ARGUMENT…   runs node, such as with --test tests/dashboard/logs.test.mjs
 #
 # Environment: LAB_NAME, LAB_STATE and SWARM_BIN as for lab.sh; DASHBOARD_FILES (a folder to take the dashboard's files from, such
 # as src/pure/ui); DASHBOARD_SCREENSHOTS (a folder for pictures of the pages).
 set -euo pipefail
-cd "$(dirname "$0")/.."
-. scripts/lib.sh
+cd "$(dirname "$0")/../.."
+. scripts/lib/common.sh
 export LAB_NAME=${LAB_NAME:-swl} LAB_STATE=${LAB_STATE:-/var/tmp/swarm-lab} SWARM_BIN=${SWARM_BIN:-$PWD/target/debug/swarm}
 export SWARM_SOCKET=$LAB_STATE/$LAB_NAME-h1/sock/swarm.sock
 

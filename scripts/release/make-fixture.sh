@@ -2,7 +2,7 @@
 # Saves the state that a release leaves on a manager's disk, for tests/it/upgrade/fixture.rs: snapshot, log, node record, key,
 # assignment journal.
 #
-#   scripts/make-fixture.sh BINARY OUT.tar.gz     as root; BINARY is the release's program (scripts/previous.sh prints one)
+#   scripts/release/make-fixture.sh BINARY OUT.tar.gz     as root; BINARY is the release's program (scripts/release/previous.sh prints one)
 set -euo pipefail
 binary=$(realpath "${1:?missing path of the binary}") out=$(realpath "${2:?missing output file}")
 work=$(mktemp -d)

@@ -1,14 +1,14 @@
 #!/bin/bash
 # Tests fencing and failover on two virtual machines with Debian's kernel, cgroup v2, systemd and the Debian package (tests/vm).
 #
-#   scripts/vm-test.sh [-k NAME]    the arguments are those of Python's unittest
+#   scripts/stages/vm.sh [-k NAME]    the arguments are those of Python's unittest
 #
 # SWARM_BIN names the program; without it, the debug build is made and used.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-. scripts/lib.sh
+cd "$(dirname "$0")/../.."
+. scripts/lib/common.sh
 [ "${1:-}" != --help ] || exec sed -n '2,6s/^# \{0,1\}//p' "$0"
-[ -n "${SUPERVISE_CLEANUPS:-}" ] || exec ./scripts/supervise.py --name vm "$0" "$@"
+[ -n "${SUPERVISE_CLEANUPS:-}" ] || exec ./scripts/lib/supervise.py --name vm "$0" "$@"
 [ "$HOSTTYPE" = x86_64 ] || { echo "the virtual machines need an x86-64 host" >&2; exit 1; }
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 export VM_FILES=$target/vm
@@ -68,5 +68,5 @@ fi
 strip -o "$VM_FILES/swarm" "$SWARM_BIN"
 rm -rf "$VM_FILES/package"
 CARGO_TARGET_DIR=$VM_FILES DPKG_DEB_COMPRESSOR_TYPE=none ./scripts/package.sh deb --binary "$VM_FILES/swarm"
-./scripts/make-image.sh >"$VM_FILES/busybox.tar"
+./scripts/lab/make-image.sh >"$VM_FILES/busybox.tar"
 unshare --net python3 -B -m unittest discover --verbose --start-directory tests/vm --top-level-directory tests "$@"

@@ -1,12 +1,12 @@
 #!/bin/bash
 # Copies the dashboard's libraries from npm into src/pure/ui/vendor, with their licences and checksums, so that `cargo build` needs no Node.
 #
-#   scripts/vendor-ui.sh                  copies the versions in scripts/npm/package-lock.json; npm verifies their checksums
-#   scripts/vendor-ui.sh PACKAGE@VERSION… first pins these versions, such as preact@latest
-#   scripts/vendor-ui.sh --check          changes nothing, and fails if the copies differ from the packages
+#   scripts/dashboard/vendor.sh                  copies the versions in scripts/npm/package-lock.json; npm verifies their checksums
+#   scripts/dashboard/vendor.sh PACKAGE@VERSION… first pins these versions, such as preact@latest
+#   scripts/dashboard/vendor.sh --check          changes nothing, and fails if the copies differ from the packages
 set -euo pipefail
-cd "$(dirname "$0")/.."
-. scripts/lib.sh
+cd "$(dirname "$0")/../.."
+. scripts/lib/common.sh
 install_npm
 case ${1:-} in
 '' | --check) ;;
@@ -43,7 +43,7 @@ done >"$copies/LICENSES.txt"
 (cd "$copies" && LC_ALL=C && sha256sum -- *.css *.js >SHA256SUMS)
 
 if [ "${1:-}" = --check ]; then
-    diff --brief --exclude '*.d.ts' "$copies" src/pure/ui/vendor || { echo "run scripts/vendor-ui.sh" >&2; exit 1; }
+    diff --brief --exclude '*.d.ts' "$copies" src/pure/ui/vendor || { echo "run scripts/dashboard/vendor.sh" >&2; exit 1; }
 else
     cp "$copies"/* src/pure/ui/vendor
 fi

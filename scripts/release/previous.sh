@@ -2,7 +2,7 @@
 # Builds the previous release, from the commit that tests/mixed/previous names, and prints the path of its binary. The target
 # directory caches the binary by commit.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 commit=$(cat tests/mixed/previous)
 kept=$(realpath -m "${CARGO_TARGET_DIR:-target}")/previous/$commit
 if [ ! -x "$kept/swarm" ]; then
