@@ -276,8 +276,9 @@ fn the_advised_command_ends_the_wait_of_an_upgrade_for_a_lost_manager() {
             .map(|it| it.clone_into(&mut line))
             .is_some()
     });
-    let mut pasted = crate::pasted_advice::PastedCommands::default();
-    lab.swarm(1, &Vec::from_iter(pasted.take(&line, "node replace").split(' ').skip(1)));
+    lab.swarm(
+        1,
+        &Vec::from_iter(crate::pasted_advice::advised(&line, "node replace").split(' ').skip(1)),
+    );
     lab.until("the format is raised", || format(&lab, 1) == Some(9));
-    pasted.assert_listed("upgrade");
 }

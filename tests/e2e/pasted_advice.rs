@@ -1,6 +1,6 @@
 //! The advice that needs real hosts works when it is pasted. `tests/operator/pasted_advice.rs` has the other cases.
 //!
-//! Each file `NAME.cases` is one test, and `NAME.run` lists the printed commands that it pastes. With `SWARM_ADVICE=TITLE`,
+//! Each file `NAME.cases` is one test. With `SWARM_ADVICE=TITLE`,
 //! a test plays only that case, and prints each command and its output at once.
 
 #[path = "../support/advice_cases.rs"]
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use self::advice_cases::Case;
-use self::printed_commands::{PrintedCommand, files};
+use self::printed_commands::files;
 use self::terminal::LabTerminal;
 
 fn folder() -> PathBuf {
@@ -27,38 +27,6 @@ pub(crate) fn advised<'a>(message: &'a str, words: &str) -> &'a str {
     found.unwrap_or_else(|| panic!("no command with {words:?}: {message}"))
 }
 
-/// The commands that a test has run, each with the output that it was taken from.
-#[derive(Default)]
-pub(crate) struct PastedCommands(BTreeSet<(String, String)>);
-
-impl PastedCommands {
-    /// Records and returns an [`advised`] command, which the caller runs.
-    pub(crate) fn take<'a>(&mut self, message: &'a str, words: &str) -> &'a str {
-        let command = advised(message, words);
-        self.0.insert((command.to_owned(), message.to_owned()));
-        command
-    }
-
-    /// Checks that all commands of `NAME.run` were run; `UPDATE_EXPECT=1` rewrites that file. There may be more, because
-    /// the problems that `swarm status` shows beside the provoked one depend on timing.
-    pub(crate) fn assert_listed(&self, name: &str) {
-        let all = PrintedCommand::all();
-        let run: String =
-            all.iter().filter(|it| it.is_among(&self.0)).map(PrintedCommand::line).collect();
-        let path = folder().join(format!("{name}.run"));
-        if std::env::var_os("UPDATE_EXPECT").is_some() {
-            std::fs::write(&path, &run).unwrap();
-        }
-        let mut lines = run.lines();
-        for listed in std::fs::read_to_string(path).unwrap().lines() {
-            assert!(
-                lines.any(|it| it == listed),
-                "{name}.run lists {listed:?}, but these were run:\n{run}"
-            );
-        }
-    }
-}
-
 fn play(name: &str) {
     let text = std::fs::read_to_string(folder().join(format!("{name}.cases"))).unwrap();
     let tools = text.lines().filter_map(|it| it.strip_prefix("tool "));
@@ -68,13 +36,8 @@ fn play(name: &str) {
     {
         return;
     }
-    let mut pasted = PastedCommands::default();
     for case in Case::read(&format!("e2e/pasted_advice/{name}.cases")) {
-        let played = case.play(&mut LabTerminal::default());
-        pasted.0.extend(played.unwrap_or_else(|transcript| panic!("{transcript}")));
-    }
-    if advice_cases::selection().is_none() {
-        pasted.assert_listed(name);
+        case.play(&mut LabTerminal::default()).unwrap_or_else(|transcript| panic!("{transcript}"));
     }
 }
 

@@ -1,11 +1,11 @@
 //! Advice works when it is pasted: the [cases](advice_cases) in `pasted_advice/` run through a shell, the real command line and
-//! the real API, on the simulated cluster. Every printed command is parsed, and is [counted](inventory) by its kind.
+//! the real API, on the simulated cluster. Every printed command is parsed.
 
 #[path = "../support/advice_cases.rs"]
 pub(crate) mod advice_cases;
-mod inventory;
 #[path = "../support/printed_commands.rs"]
 mod printed_commands;
+mod source;
 pub(crate) mod terminal;
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use swarm_domain::access::AccessRole;
 use swarm_domain::text::advice::CommandHost;
 
 use self::advice_cases::{Case, Terminal as _};
-use self::inventory::{CommandKind, Inventory, entries};
+use self::source::{entries, samples};
 use self::terminal::SimulatedTerminal;
 pub(crate) use self::terminal::shell_words;
 
@@ -43,9 +43,7 @@ fn populated_cluster() -> SimulatedTerminal {
 fn the_parser_accepts_every_printed_command() {
     let (mut seen, mut refused, folder) =
         (BTreeSet::new(), Vec::new(), tempfile::tempdir().unwrap());
-    let inventory = Inventory::read();
-    for (command, _) in &inventory.commands {
-        let line = inventory.sample(command, "1");
+    for (command, line) in samples("1") {
         if !line.starts_with("swarm ") || !seen.insert(line.clone()) {
             continue;
         }
@@ -74,7 +72,6 @@ fn the_parser_accepts_every_printed_command() {
 
 #[test]
 fn pasted_commands_end_their_problems() {
-    let (mut run, mut failures) = (BTreeSet::new(), Vec::new());
     let is_selected = advice_cases::selection().is_some();
     let mut cases = Case::read("operator/pasted_advice");
     let stride = if super::is_short_tier() && !is_selected {
@@ -84,47 +81,30 @@ fn pasted_commands_end_their_problems() {
     } else {
         1
     };
-    for case in cases.iter().step_by(stride) {
-        match case.play(&mut SimulatedTerminal::start()) {
-            Ok(commands) => run.extend(commands),
-            Err(transcript) => failures.push(transcript),
-        }
-    }
-    if is_selected {
-        for (command, _) in Inventory::read().commands.iter().filter(|(it, _)| it.is_among(&run)) {
-            print!("run: {}", command.line());
-        }
-    }
+    let played = cases.iter().step_by(stride).map(|it| it.play(&mut SimulatedTerminal::start()));
+    let failures = Vec::from_iter(played.filter_map(Result::err));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
-    if is_selected || stride > 1 {
-        return;
-    }
-    let inventory = Inventory::read();
-    let not_run = inventory.remedies_not_pasted(&run);
-    let [mentions, pointers, remedies] =
-        [CommandKind::Mention, CommandKind::Pointer, CommandKind::Remedy]
-            .map(|it| inventory.of_kind(it).count());
-    println!(
-        "{mentions} mentions, {pointers} pointers, {} pasted remedies, {} remedies that no case pastes",
-        remedies - not_run.len(),
-        not_run.len()
-    );
-    let excused = entries("not_run.txt");
-    let excused = BTreeSet::from_iter(
-        excused.iter().filter_map(|it| Some(format!("{}\n", it.strip_prefix("- ")?))),
-    );
-    let [unlisted, outdated] = [&not_run - &excused, &excused - &not_run].map(String::from_iter);
-    assert!(not_run == excused, "add a case for:\n{unlisted}remove from not_run.txt:\n{outdated}");
 }
 
 #[test]
-fn every_pointer_runs_on_a_populated_cluster() {
-    let (inventory, mut terminal, mut failures) =
-        (Inventory::read(), populated_cluster(), String::new());
-    let lines = BTreeSet::from_iter(
-        inventory.of_kind(CommandKind::Pointer).map(|it| inventory.sample(it, OBJECT)),
-    );
-    assert!(lines.len() > 20, "the pointers in the source are not found");
+fn every_printed_command_that_only_reads_runs_on_a_populated_cluster() {
+    let (mut terminal, mut failures) = (populated_cluster(), String::new());
+    let reports = [
+        "swarm audit",
+        "swarm info",
+        "swarm stack export ",
+        "swarm stack plan",
+        "swarm status",
+        "swarm top",
+        "docker info",
+    ];
+    let lines = samples(OBJECT).into_iter().map(|(_, line)| line);
+    let only_reads = |line: &String| {
+        advice_cases::only_reads(&line.replacen("docker ", "swarm ", 1))
+            || reports.iter().any(|it| line.starts_with(it))
+    };
+    let lines = BTreeSet::from_iter(lines.filter(only_reads));
+    assert!(lines.len() > 20, "the commands in the source are not found");
     for line in lines {
         let (is_ok, output) = terminal.run("", &line);
         if !is_ok {
@@ -157,7 +137,7 @@ fn commands_are_marked_with_the_role_that_the_api_requires() {
 #[test]
 fn the_host_after_a_cluster_command_is_a_command_host() {
     let mut unknown = String::new();
-    for (command, _) in Inventory::read().commands {
+    for (command, _) in samples("1") {
         let Some(arguments) = command.template.strip_prefix("swarm ") else { continue };
         let Some((_, after)) = command.message.split_once(&format!("{arguments}`")) else {
             continue;

@@ -88,11 +88,8 @@ impl Case {
         cases
     }
 
-    /// Returns the printed commands that were pasted, each with the output that it was taken from; or else a transcript.
-    pub(crate) fn play(
-        &self,
-        terminal: &mut dyn Terminal,
-    ) -> Result<BTreeSet<(String, String)>, String> {
+    /// Fails with a transcript.
+    pub(crate) fn play(&self, terminal: &mut dyn Terminal) -> Result<(), String> {
         let mut session = Session::default();
         let played = self
             .lines
@@ -102,7 +99,7 @@ impl Case {
             Ok(()) if session.is_unchecked => {
                 Err(format!("= {}: no line sees the problem end", self.title))
             }
-            Ok(()) => Ok(session.run),
+            Ok(()) => Ok(()),
             Err(error) => {
                 Err(format!("= {}\n{}=> {error:#}\n", self.title, session.transcript.concat()))
             }
@@ -123,7 +120,6 @@ struct Session {
     /// The commands that were pasted from that output.
     pasted: Vec<String>,
     is_unchecked: bool,
-    run: BTreeSet<(String, String)>,
     transcript: Vec<String>,
 }
 
@@ -212,15 +208,10 @@ impl Session {
                 .unwrap(),
         });
         ensure!(self.execute(terminal, &self.user.clone(), &line).0, "the command fails");
-        self.run.insert((command.clone(), without_marks(&self.output)));
         self.pasted.push(command);
         self.is_unchecked = true;
         Ok(())
     }
-}
-
-fn without_marks(output: &str) -> String {
-    ROLE_MARKS.iter().fold(output.to_owned(), |text, mark| text.replace(mark, ""))
 }
 
 fn is_for_reader(command: &str, output: &str) -> bool {
@@ -229,7 +220,7 @@ fn is_for_reader(command: &str, output: &str) -> bool {
         && !ROLE_MARKS.iter().any(|it| after.starts_with(it))
 }
 
-fn only_reads(command: &str) -> bool {
+pub(crate) fn only_reads(command: &str) -> bool {
     let words: Vec<&str> = command.split(' ').collect();
     words[0] == "swarm"
         && !words.contains(&"SERVICE")

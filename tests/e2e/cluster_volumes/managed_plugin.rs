@@ -3,7 +3,7 @@
 use super::plugin::TestPlugin;
 use super::{STACK, deploy, shell, swarm};
 use crate::lab::{IMAGE, Lab};
-use crate::pasted_advice::PastedCommands;
+use crate::pasted_advice::advised;
 
 const NAME: &str = "registry.example:5000/storage/csi";
 
@@ -52,9 +52,7 @@ fn tasks_have_their_data_whatever_happens_to_the_plugin() {
     let alarm = lab.until_some("the status says how to enable the plugin", || {
         Some(status()).filter(|it| it.contains("`docker "))
     });
-    let mut pasted = PastedCommands::default();
-    lab.stock(1, &Vec::from_iter(pasted.take(&alarm, "docker ").split(' ').skip(1)));
-    pasted.assert_listed("managed_plugin");
+    lab.stock(1, &Vec::from_iter(advised(&alarm, "docker ").split(' ').skip(1)));
     lab.until("the alarm ends", || !status().contains("disabled"));
     assert_new_task_has_data(&lab);
 

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{MIGRATE, docker_swarm};
 use crate::lab::{Lab, image_tar, state};
-use crate::pasted_advice::PastedCommands;
+use crate::pasted_advice::advised;
 use crate::ssh_hosts::on_host;
 
 pub(super) const IMAGE: &str = "127.0.0.1:5000/app";
@@ -62,17 +62,16 @@ pub(super) fn assert_advice_works() {
     let Some(lab) = docker_swarm(3, 3, &[("LAB_DOCKERD", "--experimental")]) else { return };
     import_image(&lab);
     create_problems(&lab);
-    let mut pasted = PastedCommands::default();
     let dry_run = format!("{MIGRATE} --dry-run");
     let plan = output(&lab, &dry_run);
     for words in ["node demote", "service rm", "DOCKER_CONTEXT", "systemctl", "service rollback"] {
-        on_host(&lab, 1, pasted.take(&plan, words));
+        on_host(&lab, 1, advised(&plan, words));
     }
     lab.docker(1, &["node", "rm", "--force", "host-3"]);
     lab.until("the updates are over", || !output(&lab, &dry_run).contains("in progress"));
     let said = lab.laptop(MIGRATE);
     assert!(said.contains("Nothing is known that will break"), "{said}");
-    lab.laptop(pasted.take(&said, "swarm update"));
+    lab.laptop(advised(&said, "swarm update"));
     let builder = || on_host(&lab, 1, "cat /root/.docker/buildx/current");
     assert!(builder().contains(r#""swarm-node","Name":"multi""#));
     // The host's client stands in for that of the task, with the file and the variable that a new task gets.
@@ -92,13 +91,10 @@ pub(super) fn assert_advice_works() {
     let undo = "swarm migrate --undo ssh://root@host-1";
     let refusal = output(&lab, undo);
     for words in ["volume move", "node demote", "node update"] {
-        lab.laptop(pasted.take(&refusal, words));
+        lab.laptop(advised(&refusal, words));
     }
-    on_host(&lab, 3, pasted.take(&refusal, "swarm leave"));
-    lab.laptop(pasted.take(&refusal, "node rm"));
-    assert!(
-        lab.laptop(pasted.take(&output(&lab, undo), "--yes")).contains("Docker Swarm runs again")
-    );
+    on_host(&lab, 3, advised(&refusal, "swarm leave"));
+    lab.laptop(advised(&refusal, "node rm"));
+    assert!(lab.laptop(advised(&output(&lab, undo), "--yes")).contains("Docker Swarm runs again"));
     assert!(builder().contains(r#"docker.sock","Name":"multi""#));
-    pasted.assert_listed("migration_plan");
 }

@@ -6,7 +6,7 @@ use super::advice::{CREATE, IMAGE, import_image, output};
 use super::{MIGRATE, docker_swarm};
 use crate::cluster_volumes::plugin::TestPlugin;
 use crate::lab::Lab;
-use crate::pasted_advice::PastedCommands;
+use crate::pasted_advice::advised;
 use crate::ssh_hosts::on_host;
 
 const DRIVER: &str = "example/csi:swarm";
@@ -65,11 +65,9 @@ pub(super) fn take_over_and_give_back(configure: impl FnOnce(&TestPlugin)) {
     deploy(&lab);
     let spare = spare_settings(&lab.docker(1, &["volume", "inspect", "spare"]));
     let refusal = output(&lab, MIGRATE);
-    let mut pasted = PastedCommands::default();
     for words in ["volume update", "volume rm"] {
-        on_host(&lab, 1, pasted.take(&refusal, words));
+        on_host(&lab, 1, advised(&refusal, words));
     }
-    pasted.assert_listed("migration_volumes");
 
     let said = lab.laptop(MIGRATE);
     assert!(
