@@ -60,7 +60,6 @@ pub trait RaftLogStorageBackend: Send + Sync + Debug + 'static {
 /// acknowledged, as far as that can be determined.
 pub type LogCompletenessCheck<'a> = &'a dyn Fn(&dyn RaftLogStorageBackend) -> bool;
 
-/// The on-disk storage format of the Raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogStorageFormat {
     /// A sled database with a write-ahead journal (see `journaled`).

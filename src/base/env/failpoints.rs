@@ -112,7 +112,6 @@ struct FailpointRule {
     hits: AtomicU32,
 }
 
-/// The error for a text that cannot be parsed as failpoints.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{item:?} is not a failpoint: {reason}")]
 pub struct ParseFailpointError {

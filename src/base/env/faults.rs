@@ -96,7 +96,6 @@ pub struct InjectedFaults {
 }
 
 impl InjectedFaults {
-    /// No faults.
     pub const NONE: Self = Self { bug: None, points: None };
 
     /// Creates faults with a single injected bug, to check that the tests detect it.

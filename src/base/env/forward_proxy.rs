@@ -17,7 +17,6 @@ const NO_PROXY: &str = "NO_PROXY";
 pub struct HttpOrigin {
     /// The host name or IP address, without the brackets that an IPv6 address has in a URL.
     pub host: String,
-    /// The TCP port.
     pub port: u16,
     /// Whether the URL's scheme is `https`.
     pub is_https: bool,
@@ -44,7 +43,6 @@ impl fmt::Display for HttpOrigin {
     }
 }
 
-/// An HTTP forward proxy.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("ForwardProxy({origin:?})")]
 pub struct ForwardProxy {

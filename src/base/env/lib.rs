@@ -71,7 +71,6 @@ pub struct Env {
     /// Bugs that tests switch on to prove that other tests find them; none in production.
     pub faults: InjectedFaults,
     pub metrics: Arc<Metrics>,
-    /// The time zone rules of the machine.
     pub time_zones: HostTimeZones,
     /// The forward proxy for requests to servers outside the cluster; none unless the daemon sets it.
     pub forward_proxy: Arc<ForwardProxySettings>,

@@ -33,7 +33,6 @@ label! {
     LeadershipChange "turn" {
         /// This manager began to lead.
         Won = "won",
-        /// This manager lost leadership.
         Lost = "lost",
         /// This manager stepped down because it was too impaired to lead.
         Resigned = "resigned",
@@ -57,17 +56,14 @@ label! {
         Query = "ask",
         /// The creation of a container.
         Create = "create",
-        /// The start of a container.
         Start = "start",
         /// The stop or removal of a container; a stop may take the whole grace period.
         Stop = "end",
-        /// A request about networks.
         Network = "network",
     }
 }
 
 label! {
-    /// The source of the response to a DNS query.
     DnsResponseSource "answer" {
         /// The response came from the cluster's own DNS records in this node's assignments.
         Local = "own",
@@ -83,7 +79,6 @@ label! {
 label! {
     /// The kind of a request to the API.
     ApiRequestClass "class" {
-        /// A request that reads.
         Read = "read",
         /// A request that changes something.
         Write = "write",
@@ -95,7 +90,6 @@ label! {
 }
 
 label! {
-    /// The class of the status code of an API response.
     StatusClass "code" {
         /// Status 1xx to 3xx.
         Success = "2xx",
@@ -258,7 +252,6 @@ impl Metrics {
         );
     }
 
-    /// Writes the metrics that every node has.
     pub fn write_node(&self, page: &mut MetricsPage) {
         page.write_counter(
             "swarm_agent_sessions_lost_total",

@@ -8,7 +8,6 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 const SYSTEMD_UPSTREAM_CONF: &str = "/run/systemd/resolve/resolv.conf";
 /// Number of name servers that resolver libraries use; further ones are ignored.
 const MAX_SERVERS: usize = 3;
-/// The port of DNS servers.
 const PORT: u16 = 53;
 
 /// The host's DNS settings.

@@ -27,7 +27,6 @@ type AnyResult = Box<dyn Any + Send>;
 /// Supplies the simulated duration of blocking work. In a simulation, the caller sleeps for that time and then does the
 /// work itself, since real threads would make the order of events nondeterministic.
 pub trait SimulatedLatency: Send + Sync + Debug {
-    /// Returns the simulated duration of the next blocking operation.
     fn next(&self) -> Duration;
 }
 
@@ -102,7 +101,6 @@ impl AsyncTaskScope {
         self.latency.clone()
     }
 
-    /// Completes when the scope is cancelled.
     pub async fn cancelled(&self) {
         self.cancel.cancelled().await;
     }

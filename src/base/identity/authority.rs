@@ -167,7 +167,6 @@ pub fn sign(
     csr.signed_by(&issuer).map(|certificate| certificate.pem()).map_err(failed)
 }
 
-/// The certificates that a cluster issues to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IssuedCertificate {
     /// The node's certificate, PEM; while the root is rotated, followed by the next root's

@@ -89,7 +89,6 @@ pub struct Certificate {
     pub not_before: Timestamp,
     /// The end of the validity.
     pub not_after: Timestamp,
-    /// The certificate in DER form.
     pub der: CertificateDer<'static>,
 }
 

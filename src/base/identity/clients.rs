@@ -53,7 +53,6 @@ pub fn client_root(
     Ok(CertificateAuthority { root_pem: root.pem(), key_pem })
 }
 
-/// Issues a client certificate for the owner of an account.
 pub fn issue_client_certificate(
     root: &CertificateAuthority,
     account: &str,

@@ -47,7 +47,6 @@ impl Credentials {
         Identity::new(self, clock)
     }
 
-    /// Reads the node's certificate.
     pub fn certificate(&self) -> Result<Certificate, IdentityError> {
         Certificate::from_pem(&self.certificate_pem)
     }
@@ -67,7 +66,6 @@ impl Credentials {
         text
     }
 
-    /// Parses the text of a credentials file.
     pub fn from_file(text: &str) -> Option<Self> {
         let (certificate, roots_and_key) = match text.split_once(ROOTS_SEPARATOR) {
             Some(parts) => parts,

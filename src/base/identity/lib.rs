@@ -41,7 +41,6 @@ use swarm_domain::{ClusterId, NodeId, Timestamp};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeIdentity {
     pub cluster: ClusterId,
-    /// The ID of the node that the certificate identifies.
     pub node: NodeId,
     pub role: Role,
 }

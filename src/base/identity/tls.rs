@@ -200,7 +200,6 @@ const fn is_validity_period_error(wrong: &CertificateError) -> bool {
     )
 }
 
-/// Explains a failed handshake to users.
 pub fn explain_handshake_error(error: &std::io::Error) -> String {
     let Some(tls) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {
         return match error.kind() {

@@ -119,7 +119,6 @@ pub fn verify(cluster: &Cluster, text: &str) -> Result<Role, TokenError> {
     }
 }
 
-/// Verifies the token of an imported node.
 pub fn verify_for_node(
     cluster: &Cluster,
     token: &JoinTokenParts,

@@ -62,7 +62,6 @@ const MAX_QUEUED_HANDSHAKES: usize = 32;
 /// The limits on peers' connections, during and after the TLS handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// The timeout of a TLS handshake.
     pub handshake: Duration,
     /// The maximum number of connections in their handshake.
     pub pending: usize,
@@ -99,7 +98,6 @@ impl Default for ConnectionLimits {
 #[derive(Clone, derive_more::Debug)]
 #[debug("ServerConfig({limits:?})")]
 pub struct ServerConfig {
-    /// The identity of this node.
     pub identity: TlsIdentityHandle,
     /// The nodes of the cluster and their roles, against which each call is authorized.
     pub directory: Arc<dyn ClusterMembershipLookup>,
@@ -107,7 +105,6 @@ pub struct ServerConfig {
     pub routes: Routes,
     /// The clock, the randomness and other access to the system.
     pub env: Env,
-    /// The limits for peers.
     pub limits: ConnectionLimits,
 }
 
@@ -159,7 +156,6 @@ pub async fn serve(
     }
 }
 
-/// Serves the calls of all connections that arrive on a channel.
 async fn serve_connections(
     routes: Routes,
     auth: AuthorizationLayer,

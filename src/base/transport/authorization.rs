@@ -19,7 +19,6 @@ use tower::{Layer, Service};
 /// request as an extension.
 #[derive(Clone, Debug)]
 pub struct PeerIdentity {
-    /// The peer's network address.
     pub addr: SocketAddr,
     /// The node that the peer's certificate names; `None` without a certificate.
     pub peer: Option<AuthenticatedPeer>,

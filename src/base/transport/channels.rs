@@ -26,9 +26,7 @@ use super::{LinkError, root_cause};
 pub enum TrafficClass {
     /// The traffic class for Raft proposals, node lease renewals and all other ordinary gRPC calls.
     Control,
-    /// An agent's session.
     Session,
-    /// Raft's messages.
     Raft,
     /// The traffic class for large transfers (Raft snapshots and task output), which may be blocked by a slow reader.
     Bulk,

@@ -47,7 +47,6 @@ const WRITE_BUFFER_BYTES: usize = 32 << 10;
 /// Frames of at least this length are read into pooled buffers, of which `POOLED_BUFFERS` are kept.
 const POOLED_FRAME_MIN_BYTES: usize = 256 << 10;
 const POOLED_BUFFERS: usize = 16;
-/// The protobuf field number of a frame's data.
 const DATA_FIELD_NUMBER: u32 = 2;
 
 /// Opens and accepts direct tunnels to other nodes with this node's identity.

@@ -30,7 +30,6 @@ use tonic::{Code, Status};
 use super::DEFAULT_PORT;
 use super::channels::dial::connect;
 
-/// The timeout for fetching the root certificate.
 const ROOT_FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for issuing a certificate, which takes a Raft commit.
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -40,7 +39,6 @@ const MAX_ENROLL_ROUNDS: u32 = 3;
 /// The parameters with which a node joins a cluster.
 #[derive(Clone, Debug)]
 pub struct EnrollRequest {
-    /// The join token.
     pub token: String,
     /// The managers' addresses, in the order in which to try them.
     pub managers: Vec<SocketAddr>,
@@ -186,7 +184,6 @@ pub async fn enroll(
 enum EnrollAttemptError {
     /// An error that every manager would return, so the join fails at once.
     Final(EnrollError),
-    /// A manager answered that it is busy.
     Busy(String),
     /// A manager answered, but one side does not trust the other's certificate.
     NoHandshake(String),

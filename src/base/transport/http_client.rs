@@ -87,7 +87,6 @@ impl HttpResponse {
     }
 }
 
-/// Sends a request to the server in its URL.
 pub async fn send_request(env: &Env, request: Request<Bytes>) -> Result<HttpResponse, String> {
     send_with_roots(env, request, TrustedRoots::SYSTEM).await
 }
@@ -183,7 +182,6 @@ pub(super) async fn fetch_buffered(
     env.clock.timeout(limit, whole).await.unwrap_or_else(timed_out)
 }
 
-/// Describes a failed TLS handshake for users.
 fn describe_tls_error(error: &std::io::Error, roots: TrustedRoots<'_>) -> String {
     let unknown = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
     let cause = error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>());

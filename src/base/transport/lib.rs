@@ -62,7 +62,6 @@ pub use tunnel::{
 };
 pub use tunnel_stream::TunnelStream;
 
-/// The default port of managers.
 pub const DEFAULT_PORT: u16 = 2377;
 
 /// The maximum size of a gRPC message in either direction, in bytes. It must be set on every generated client and server.

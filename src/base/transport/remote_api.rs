@@ -21,7 +21,6 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::slots::{ConnectionSlot, KeyedConnectionLimiter};
 
-/// The timeout of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of connections in their handshake: in total, and from one address.
 const MAX_PENDING_HANDSHAKES: (usize, usize) = (256, 64);

@@ -48,11 +48,8 @@ pub enum CertificateRenewalError {
 pub struct CertificateRenewal {
     /// The node's identity (TLS certificate and key) whose certificate is renewed.
     pub identity: TlsIdentityHandle,
-    /// The directory of the key and the certificate.
     pub dir: CertificateDir,
-    /// The connections to the managers.
     pub channels: ManagerChannelPool,
-    /// The managers' current addresses.
     pub managers: watch::Receiver<Vec<SocketAddr>>,
     /// The clock and the source of randomness.
     pub env: Env,

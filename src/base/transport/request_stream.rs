@@ -30,7 +30,6 @@ use tonic::{Response, Status, Streaming};
 const MAX_STREAM_AGE: Duration = Duration::from_secs(60);
 /// The requests that are sent over a stream.
 pub type RequestQueue<Q> = ReceiverStream<Q>;
-/// The responses that a handler returns for a stream of requests.
 pub type ResponseStream<A> = Pin<Box<dyn Stream<Item = Result<A, Status>> + Send>>;
 
 /// The streaming RPC that carries the requests to another node.
@@ -38,7 +37,6 @@ pub type ResponseStream<A> = Pin<Box<dyn Stream<Item = Result<A, Status>> + Send
 pub trait StreamingRpcClient: Send + Sync {
     /// The type of requests. A request must be idempotent.
     type Request: Clone + Send + 'static;
-    /// The type of responses.
     type Reply: Send + 'static;
 
     async fn open(

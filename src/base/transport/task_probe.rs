@@ -19,7 +19,6 @@ use tonic_prost::ProstCodec;
 use super::enroll::single_use_channel;
 use super::root_cause;
 
-/// The path of the gRPC health check method.
 const HEALTH_CHECK_METHOD: &str = "/grpc.health.v1.Health/Check";
 /// The status of a healthy service.
 const SERVING: i32 = 1;
@@ -36,7 +35,6 @@ struct HealthCheckResponse {
     status: i32,
 }
 
-/// The reason why an HTTP probe failed.
 #[derive(Debug)]
 pub enum HttpProbeError {
     /// The path or a header is invalid.

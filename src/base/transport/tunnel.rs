@@ -18,7 +18,6 @@ pub const TUNNEL_QUEUE_CAPACITY: usize = 4;
 /// The maximum number of bytes that one tunnel message carries when a byte stream is sent through the tunnel.
 const MAX_CHUNK_BYTES: usize = 64 << 10;
 
-/// The stream of frames that the other side of a tunnel sends.
 pub type TunnelFrames = Pin<Box<dyn Stream<Item = Result<LineFrame, Status>> + Send>>;
 
 /// The reason why a tunnel could not be opened or ended early.

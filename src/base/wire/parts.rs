@@ -98,7 +98,6 @@ pub fn encode_json<T: Serialize>(value: &T) -> Bytes {
     serde_json::to_vec(value).map(Bytes::from).unwrap_or_default()
 }
 
-/// Decodes a spec from JSON.
 pub fn json<T: DeserializeOwned>(field: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
     in_field(field, serde_json::from_slice(bytes))
 }

@@ -13,13 +13,10 @@ use self::tls::{ManagerAddress, TlsEndpoint};
 use super::docker_config::{DockerConfig, TCP_SCHEME};
 use swarm_domain::text::shell;
 
-/// The default path of the daemon's socket.
 pub const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
 
-/// The address at which a client reaches the daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Address {
-    /// A local Unix socket.
     Socket(PathBuf),
     /// A remote daemon or several managers, reached through `ssh`.
     Ssh(SshEndpoint),
@@ -37,7 +34,6 @@ pub struct SshTarget {
     socket: Option<String>,
 }
 
-/// The error for an invalid daemon address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid host {text:?}: {reason}")]
 pub struct InvalidAddress {

@@ -27,7 +27,6 @@ impl ApiPath {
         self
     }
 
-    /// Appends a query parameter.
     #[must_use]
     pub(crate) fn query(mut self, key: &str, value: &str) -> Self {
         self.path.push(self.separator);
@@ -47,7 +46,6 @@ impl ApiPath {
         }
     }
 
-    /// Appends the query parameters that have a value.
     #[must_use]
     pub(crate) fn optional_queries(self, parameters: &[(&str, Option<&str>)]) -> Self {
         parameters.iter().fold(self, |path, (key, value)| path.optional_query(key, *value))

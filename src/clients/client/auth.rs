@@ -101,7 +101,6 @@ mod tests {
 
     use super::*;
 
-    /// Runs a one-line shell script as a credential helper.
     async fn run_script_helper(script: &str) -> anyhow::Result<Option<Value>> {
         let mut command = Command::new("sh");
         command.args(["-c", script, "helper"]);

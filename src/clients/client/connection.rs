@@ -38,7 +38,6 @@ const MAX_IDLE_SSH_SESSIONS: usize = 6;
 /// How long to wait for `ssh` to exit after its connection has closed.
 const SSH_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An error in connecting to the daemon.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// No process listens on the socket.
@@ -124,7 +123,6 @@ pub(super) struct HttpConnection {
 #[derive(Clone, Debug)]
 pub(super) struct ConnectionPool {
     address: Address,
-    /// The idle connections to a remote daemon.
     idle: Arc<Mutex<Vec<HttpConnection>>>,
     /// Limits the `ssh` processes that wait for their first response. The first runs alone, because it opens the connection
     /// that the others share.
@@ -321,7 +319,6 @@ async fn open_ssh(endpoint: &SshEndpoint, target: &SshTarget) -> anyhow::Result<
 
 const CLOSED_WITHOUT_RESPONSE: &str = "the daemon closed the connection without a response";
 
-/// Connects to a local Unix socket.
 pub async fn connect(socket: &Path) -> Result<os::LocalStream, ConnectError> {
     os::connect_unix_socket(socket)
         .await

@@ -15,7 +15,6 @@ use swarm_values::local_path::HOME_VARIABLE;
 use super::address::{Address, DEFAULT_SOCKET};
 use super::docker_config::DockerConfig;
 
-/// The default state directory of a daemon.
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/swarm";
 
 /// The name of the built-in context, which uses the address in the environment or else the local daemon.
@@ -94,7 +93,6 @@ pub struct StoredContexts {
 pub struct StoredContext {
     /// The daemon's address.
     pub host: String,
-    /// The user's description of the context.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
     /// The directory with the context's own TLS files, if it has any.
@@ -123,7 +121,6 @@ impl StoredContexts {
     }
 }
 
-/// The files that store the user's contexts.
 #[derive(Clone, Debug)]
 pub struct ContextStore {
     /// The path of `contexts.toml`; `None` if the user has no home directory.
@@ -160,7 +157,6 @@ impl ContextStore {
             .with_context(|| format!("cannot locate the contexts file: set {HOME_VARIABLE}"))
     }
 
-    /// Returns the directory for the TLS files of an imported context.
     pub fn tls_directory(&self, context: &str) -> anyhow::Result<PathBuf> {
         // The suffix keeps a name such as `..` in an edited file from selecting another directory.
         Ok(self.file()?.with_file_name("tls").join(format!("{}.d", context.replace('/', "_"))))

@@ -66,7 +66,6 @@ impl WaitClock {
     }
 }
 
-/// The wait for one change of one service.
 #[derive(Debug)]
 pub struct ServiceWait {
     change: AwaitedServiceChange,

@@ -4,7 +4,6 @@
 
 use swarm_api_types::errors::ErrorCode;
 
-/// Returns the code of an error response that has none.
 pub(crate) fn error_code(status: u16, message: &str) -> ErrorCode {
     let known = [
         ("update out of sequence", ErrorCode::OutOfSequence),

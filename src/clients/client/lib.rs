@@ -76,10 +76,8 @@ pub struct Client {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Error response from daemon: {}", without_grpc_status(.message))]
 pub struct ApiError {
-    /// The HTTP status of the response.
     pub status: u16,
     pub message: String,
-    /// The kind of the error.
     pub code: ErrorCode,
 }
 
@@ -355,7 +353,6 @@ impl Client {
     }
 }
 
-/// The body of a streamed response.
 #[derive(Debug)]
 pub struct ResponseStream {
     pub headers: http::HeaderMap,

@@ -18,7 +18,6 @@ const MAX_FRAME_BYTES: usize = 16 * 1024 * 1024;
 /// The stream ID of the log frames in which the daemon reports why the log output is incomplete.
 const ERROR_STREAM: u8 = 3;
 
-/// A frame of the log stream.
 #[derive(Debug)]
 pub struct LogFrame {
     pub stream: u8,

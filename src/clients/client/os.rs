@@ -51,12 +51,10 @@ pub(crate) const fn can_create_socket(_path: &Path) -> bool {
     false
 }
 
-/// An instant of the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct MonotonicInstant(Instant);
 
 impl MonotonicInstant {
-    /// Returns the current instant.
     pub fn now() -> Self {
         Self(Instant::now())
     }
@@ -73,7 +71,6 @@ pub fn now() -> Timestamp {
     Timestamp(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
 }
 
-/// Waits for a duration.
 pub async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }

@@ -24,7 +24,6 @@ pub struct ObjectVersion {
     pub index: u64,
 }
 
-/// The response to a request that creates an object.
 #[derive(Clone, Debug, Deserialize)]
 pub struct CreateResponse {
     #[serde(rename = "ID")]
@@ -37,11 +36,9 @@ pub struct CreateResponse {
     pub spec: Option<Box<ServiceSpec>>,
 }
 
-/// The response to an update of a service.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UpdateResponse {
-    /// Warnings for the user.
     pub warnings: Option<Vec<String>>,
     /// The stored spec. Daemons before release 0.8 omit it.
     pub spec: Option<Box<ServiceSpec>>,
@@ -132,7 +129,6 @@ pub struct ClusterInfo {
     pub tls_info: TlsInfo,
 }
 
-/// A node of the cluster.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiNode {
@@ -158,7 +154,6 @@ pub struct NodeDescription {
     pub tls_info: TlsInfo,
 }
 
-/// The state of a node.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiNodeStatus {
@@ -236,7 +231,6 @@ impl ApiService {
     }
 }
 
-/// The schedule status of a cron job.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiCronJobSchedule {
@@ -322,7 +316,6 @@ pub struct ServiceStatus {
     pub completed_tasks: u64,
 }
 
-/// A task of a service.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiTask {

@@ -29,7 +29,6 @@ pub async fn update(
     Ok(AwaitedVersion::updated(&service, &updated, AwaitedServiceChange::Update))
 }
 
-/// Runs a job now.
 pub async fn run(client: &Client, name: &str) -> anyhow::Result<AwaitedVersion> {
     let service = client.inspect_service(name).await?;
     let mut spec = service.spec.clone();

@@ -53,7 +53,6 @@ use swarm_manifest::NAMESPACE;
 use super::filters::FilterArgs;
 use super::{Client, reply};
 
-/// Returns the filters that select the objects of a stack.
 pub(crate) fn stack_filter(stack: &str) -> FilterArgs {
     FilterArgs::default().with("label", &format!("{NAMESPACE}={stack}"))
 }

@@ -26,16 +26,13 @@ pub use swarm_client::os::{
     MonotonicInstant, create_private_file, now, read_input, sleep, spawn, timeout,
 };
 
-/// A signal that this process has received.
 #[derive(Clone, Copy, Debug)]
 pub struct ReceivedSignal {
     /// The signal's name, such as `SIGINT`, which is the same on all systems.
     pub name: &'static str,
-    /// The signal's number on this system.
     pub number: i32,
 }
 
-/// A temporary mode of the user's terminal.
 #[derive(Clone, Copy, Debug)]
 pub enum TerminalMode {
     /// Typed characters are not shown.

@@ -48,7 +48,6 @@ impl fmt::Display for AdvertisedAddress {
 }
 
 impl AddressRequest<'_> {
-    /// Returns the port on which the node listens.
     pub(crate) fn listen_port(self) -> u16 {
         port_of(self.listen).unwrap_or(NODE_PORT)
     }

@@ -71,7 +71,6 @@ impl<'a> ConnectivityCheck<'a> {
         others.map(move |node| (node, self.peers.iter().find(|it| it.node_id() == Some(&node.id))))
     }
 
-    /// Tests the ports.
     pub(crate) async fn check_ports(
         self,
         stage: PortCheckStage,

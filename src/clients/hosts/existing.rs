@@ -35,7 +35,6 @@ pub(crate) fn manager_address(node: &ApiNode) -> Option<SocketAddr> {
 }
 
 impl ExistingCluster {
-    /// Reads the cluster from a manager.
     pub(crate) async fn read(client: &Client) -> anyhow::Result<Self> {
         let cluster = client.inspect_swarm_with_join_tokens().await?;
         if cluster.join_tokens.worker.is_empty() {
@@ -74,7 +73,6 @@ impl ExistingCluster {
         })
     }
 
-    /// Whether the cluster encrypts all networks.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.cluster.spec.encrypt_networks == Some(true)
     }
@@ -84,7 +82,6 @@ impl ExistingCluster {
         self.nodes.iter().find(|node| planned.membership == HostMembership::Member(node.id.clone()))
     }
 
-    /// Returns the nodes against which the ports of new hosts are tested.
     pub(crate) fn tested_nodes(&self) -> impl Iterator<Item = &ApiNode> {
         self.nodes.iter().filter(|node| not_ready_reason(node).is_none()).take(MAX_TESTED_NODES)
     }

@@ -94,9 +94,7 @@ pub(crate) enum LoginPrivilege {
 pub(crate) struct NetworkFacts {
     /// The host's global addresses, each with the name of its interface.
     pub(crate) addresses: Vec<(String, IpNet)>,
-    /// The host's own address of the SSH connection.
     pub(crate) ssh_address: Option<IpAddr>,
-    /// The host's port of the SSH connection.
     pub(crate) ssh_port: Option<u16>,
     /// This machine's address in the SSH connection, as the host sees it.
     pub(crate) ssh_client: Option<IpAddr>,
@@ -104,7 +102,6 @@ pub(crate) struct NetworkFacts {
     pub(crate) node_address: Option<IpAddr>,
     /// The address to which `ssh` connects, if the host does not have it: NAT maps it to `ssh_address`.
     pub(crate) translated_address: Option<IpAddr>,
-    /// The source address of the host's default route.
     pub(crate) route_source: Option<IpAddr>,
     pub(crate) tcp_ports: BTreeSet<u16>,
     pub(crate) udp_ports: BTreeSet<u16>,
@@ -113,7 +110,6 @@ pub(crate) struct NetworkFacts {
 }
 
 impl NetworkFacts {
-    /// Whether an interface of the host has an address.
     pub(crate) fn has_address(&self, ip: IpAddr) -> bool {
         self.interface_of(ip).is_some()
     }
@@ -153,13 +149,11 @@ pub(crate) enum EngineFacts {
         is_in_swarm_mode: bool,
         uses_selinux: bool,
         lacks_live_restore: bool,
-        /// The engine's root directory.
         root: String,
     },
 }
 
 impl EngineFacts {
-    /// Returns the root directory of a running engine.
     pub(crate) fn root(&self) -> Option<&String> {
         match self {
             Self::Running { root, .. } => Some(root),
@@ -188,7 +182,6 @@ pub(crate) struct InstallationFacts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProgramOrigin {
     Missing,
-    /// The program belongs to the Debian package.
     Package,
     /// The program is a file with this digest, which no package manages.
     File(ContentDigest),

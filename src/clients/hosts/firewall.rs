@@ -23,7 +23,6 @@ use super::facts::{FactLines, NetworkFacts};
 use super::plan::NodeGoal;
 use super::session::HostSession;
 
-/// The active firewall of a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum HostFirewall {
     Ufw(Ufw),
@@ -129,7 +128,6 @@ fn firewalld_change(
 }
 
 impl FirewallChange {
-    /// Returns the name of the firewall.
     pub(crate) const fn program(&self) -> &'static str {
         self.program
     }

@@ -17,7 +17,6 @@ use super::{
     READY_TIMEOUT, check_node_ready, contexts, record_address, refuse_obstacles, retry_until,
 };
 
-/// The environment variables that override the current context.
 const CONTEXT_OVERRIDES: [&str; 3] = ["SWARM_HOST", "SWARM_SOCKET", "SWARM_CONTEXT"];
 
 /// A host that has passed its checks as the first manager.

@@ -23,7 +23,6 @@ pub struct InitRequest<'a> {
     pub address: AddressRequest<'a>,
     /// The UDP port of overlay networks.
     pub data_path_port: u16,
-    /// The address pools that the user has asked for.
     pub address_pools: &'a [String],
     /// Whether a manager becomes the only one of its swarm.
     pub force_new_cluster: bool,

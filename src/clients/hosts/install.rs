@@ -14,7 +14,6 @@ use super::survey::SurveyedHost;
 use super::upload::{ProgramUpload, upload_all};
 use super::{MAX_CONCURRENT_HOSTS, READY_TIMEOUT, retry_until};
 
-/// The systemd unit of the Debian package.
 const PACKAGE_UNIT: &str = include_str!("../../../scripts/package/swarm.service");
 /// The path of the program in [`PACKAGE_UNIT`].
 const PACKAGE_PROGRAM_PATH: &str = "/usr/bin/swarm";
@@ -163,7 +162,6 @@ impl PlannedHost {
     }
 }
 
-/// Uploads the program to the hosts that need it.
 pub(crate) async fn upload_programs(
     hosts: &[PlannedHost],
     programs: &NodePrograms,

@@ -37,7 +37,6 @@ pub(crate) struct ManagerRoutes {
     /// The probe of each host, at the address that the manager will advertise.
     pub(crate) probes: Vec<ManagerProbe>,
     pub(crate) manager_move: Option<ManagerMove>,
-    /// The obstacle of the hosts whose probe has failed.
     pub(crate) obstacle: String,
 }
 

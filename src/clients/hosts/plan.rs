@@ -25,7 +25,6 @@ pub(crate) const HTTP_PORTS: [u16; 2] = [80, 443];
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeGoal {
     pub(crate) role: Role,
-    /// The TCP port on which the node listens for other nodes.
     pub(crate) listen_port: u16,
     /// The cluster's UDP port for overlay networks.
     pub(crate) data_path_port: u16,
@@ -126,7 +125,6 @@ impl fmt::Display for InstallStep {
     }
 }
 
-/// The result of checking a host.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InstallPlan {
     /// The problems that the user must solve first, each with the next step.

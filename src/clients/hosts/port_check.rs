@@ -68,7 +68,6 @@ impl PortCheckStage {
 pub(crate) struct PortCheck {
     pub(crate) hosts: Vec<PortCheckHost>,
     pub(crate) data_path_port: u16,
-    /// Whether the cluster encrypts all networks.
     pub(crate) is_encrypted: bool,
 }
 

@@ -16,7 +16,6 @@ use tokio::process::Command;
 const OWN_RELEASE_URL: Option<&str> = option_env!("SWARM_RELEASE_URL");
 /// The file of a release that lists the digests of its other files.
 const CHECKSUM_FILE: &str = "SHA256SUMS";
-/// The path of the program within a release archive.
 const ARCHIVE_PROGRAM_PATH: &str = "bin/swarm";
 /// The maximum size of a downloaded or unpacked file.
 const MAX_FILE_BYTES: u64 = 1 << 30;
@@ -35,7 +34,6 @@ pub struct HostSetupOptions {
 #[derive(Debug)]
 pub struct NodeSetupOptions {
     pub program: HostSetupOptions,
-    /// Whether the ports between nodes are opened in the hosts' firewalls.
     pub open_ports: bool,
 }
 

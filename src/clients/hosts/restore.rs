@@ -20,7 +20,6 @@ pub struct ClusterBackup {
     pub passphrase: Vec<u8>,
 }
 
-/// A host on which a restore installs swarm.
 #[expect(missing_debug_implementations, reason = "its session may hold a password")]
 pub struct RestoreHost(SurveyedHost);
 

@@ -191,7 +191,6 @@ impl HostSession {
         Client::new(self.address(&["serve_api", program]))
     }
 
-    /// Returns a client of the host's Docker Engine.
     pub(crate) fn engine_client(&self) -> Client {
         Client::of_docker_engine(self.address(&["serve_engine"]))
     }

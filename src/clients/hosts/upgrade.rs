@@ -33,7 +33,6 @@ const PREVIOUS_PROGRAM_NAME: &str = ".swarm-previous";
 /// the leader marks an unresponsive node as down.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
-/// A request to upgrade all nodes over SSH.
 #[derive(Debug)]
 pub struct UpgradeRequest {
     /// The SSH addresses that the user has given, each with its node's name or ID.
@@ -51,7 +50,6 @@ fn is_named(node: &ApiNode, name: &str) -> bool {
     node.id == name || node.description.machine.hostname == name
 }
 
-/// A node whose host has passed the checks of an upgrade.
 struct CheckedNode {
     node: ApiNode,
     host: SurveyedHost,

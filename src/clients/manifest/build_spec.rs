@@ -11,7 +11,6 @@ use swarm_domain::cluster_image::ImagePlatform;
 pub struct BuildSpec {
     /// The source of the files that the build can read.
     pub context: BuildContext,
-    /// Where the Dockerfile comes from.
     pub dockerfile: DockerfileSource,
     /// The values of the Dockerfile's `ARG` variables.
     pub args: BTreeMap<String, String>,
@@ -67,7 +66,6 @@ impl fmt::Display for BuildContext {
     }
 }
 
-/// Where the Dockerfile of a build comes from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum DockerfileSource {
     /// The file `Dockerfile` in the context.

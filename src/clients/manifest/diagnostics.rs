@@ -9,7 +9,6 @@ use std::sync::Arc;
 use swarm_domain::git_source::MissingInput;
 pub(crate) use swarm_yaml::SourcePosition;
 
-/// The maximum number of errors that are shown.
 const MAX_SHOWN_ERRORS: usize = 10;
 /// The number of characters of the source line that are shown around an error.
 const EXCERPT_WIDTH: usize = 100;

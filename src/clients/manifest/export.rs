@@ -26,10 +26,8 @@ use self::objects::ObjectDeclarations;
 use crate::compose::spec_patch;
 use crate::{ClientEnvironment, Diagnostics, Stack, StackLoadOptions, load, render};
 
-/// The name of the exported file in messages.
 const FILE_NAME: &str = "exported.yml";
 
-/// A stack as the cluster has it.
 #[derive(Clone, Debug, Default)]
 pub struct RunningStack {
     pub name: String,

@@ -54,13 +54,11 @@ const KEYS: &[(&str, &str, &str)] = &[
     ("Labels", "deploy.labels", ""),
 ];
 
-/// The format in which a user has described a stack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StackFormat {
     /// Service specs, as the stack's history stores them.
     #[default]
     Api,
-    /// Compose files.
     Compose,
     Kubernetes,
 }

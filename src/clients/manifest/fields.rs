@@ -117,7 +117,6 @@ impl<'a> YamlMappingReader<'a> {
         flag
     }
 
-    /// Returns the items of a list field.
     #[track_caller]
     pub(super) fn list(&self, name: &'static str) -> &'a [YamlNode] {
         match self.get(name) {
@@ -193,7 +192,6 @@ impl<'a> YamlMappingReader<'a> {
         values
     }
 
-    /// Returns the entries of a nested mapping.
     #[track_caller]
     pub(super) fn entries(
         &self,

@@ -78,7 +78,6 @@ pub struct ClientEnvironment<'a> {
     pub read: &'a dyn Fn(&Path, usize) -> io::Result<Vec<u8>>,
     /// Looks up an environment variable of the caller.
     pub variable: VariableLookup<'a>,
-    /// The working directory of the command.
     pub dir: &'a Path,
 }
 
@@ -106,7 +105,6 @@ pub enum Project {
     Kubernetes(Vec<YamlNode>),
 }
 
-/// The stack that the files describe.
 #[derive(Clone, Debug, Default)]
 pub struct Stack {
     /// The stack's name, which is the prefix of its objects' names.
@@ -168,9 +166,7 @@ pub struct StackService {
     /// The service's spec without its secrets and configs, whose IDs must be looked up in the cluster. Networks are
     /// referred to by name.
     pub spec: ServiceSpec,
-    /// The secrets that the service uses.
     pub secrets: Vec<SecretOrConfigRef>,
-    /// The configs that the service uses.
     pub configs: Vec<SecretOrConfigRef>,
     /// The bind mounts in `spec` whose sources the files give as relative paths.
     pub relative_mounts: Vec<RelativeMount>,
@@ -185,7 +181,6 @@ pub struct StackService {
     pub builds: BTreeMap<String, BuildSpec>,
 }
 
-/// A dependency on another service.
 #[derive(Clone, Debug)]
 pub struct Dependency {
     /// The state that the other service must reach.

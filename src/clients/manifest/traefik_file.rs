@@ -12,7 +12,6 @@ use super::{ClientEnvironment, Diagnostics, Stack, decode, yaml};
 
 const MIDDLEWARE_LABEL_PREFIX: &str = "traefik.http.middlewares.";
 const TLS_OPTIONS_LABEL_PREFIX: &str = "traefik.tls.options.";
-/// The maximum nesting depth of a middleware's settings.
 const MAX_DEPTH: usize = 8;
 
 /// Reads the middlewares and TLS options in the Traefik configuration file at `path`, and adds them as labels to the

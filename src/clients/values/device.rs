@@ -14,7 +14,6 @@ pub enum DeviceArg {
 }
 
 impl DeviceArg {
-    /// Adds the device to the main container of a task.
     pub fn add_to(self, task: &mut TaskTemplate) {
         match self {
             Self::Path(device) => task.container_spec.devices.push(device),

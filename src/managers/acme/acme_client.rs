@@ -40,7 +40,6 @@ pub(super) const ORDER_POLL_POLICY: RetryPolicy = RetryPolicy::new()
     .timeout(Duration::from_secs(90));
 /// The maximum length of a stored error message from the CA, in characters.
 const MAX_ERROR_CHARS: usize = 600;
-/// The maximum length of a secret's name.
 const MAX_SECRET_NAME_CHARS: usize = 64;
 
 /// The ACME client of the leader, valid for one leadership term.

@@ -36,9 +36,7 @@ const fn name_and_status(code: GrpcStatusCode) -> (&'static str, StatusCode) {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub(super) struct Error {
-    /// The HTTP status.
     pub(super) status: StatusCode,
-    /// The message for the user.
     pub(super) message: String,
     code: ErrorCode,
 }

@@ -39,7 +39,6 @@ pub fn cluster(bytes: &[u8]) {
     }
 }
 
-/// Decodes a node.
 pub fn node(bytes: &[u8]) {
     if let Ok(value) = extract::json(bytes, schemas::NODE)
         && let Ok(spec) = extract::typed::<NodeSpec>(value)

@@ -96,7 +96,6 @@ pub(super) fn as_tasks(service: &Service) -> impl Iterator<Item = Value> + '_ {
     })
 }
 
-/// Returns the addresses of an external service's instances as one string.
 pub(super) fn addresses(service: &Service) -> String {
     let all: Vec<String> = service.instances.iter().map(|it| it.at.to_string()).collect();
     all.join(", ")

@@ -76,13 +76,11 @@ pub struct ApiDependencies {
     /// The store of the replicated state; present while this node is a manager and the store is
     /// open.
     pub store: watch::Receiver<Option<Store>>,
-    /// The source of tasks' logs.
     pub logs: Arc<dyn LogSource>,
     /// The source of resource usage of nodes and tasks.
     pub usage: Arc<dyn UsageSource>,
     /// The dispatcher, through which all nodes can be reached; present while this node is a manager.
     pub dispatcher: watch::Receiver<Option<Dispatcher>>,
-    /// The path of the Docker Engine's socket.
     pub engine: PathBuf,
     /// The protected network destinations, which tasks can reach only if a network policy rule names them explicitly.
     pub guarded: ProtectedDestinations,

@@ -49,7 +49,6 @@ pub type DaemonConnector =
 #[derive(derive_more::Debug)]
 #[debug("RelayProxy({socket:?})")]
 pub struct RelayProxy {
-    /// The path of the socket to which the client has connected.
     pub socket: PathBuf,
     pub connect: DaemonConnector,
     pub clock: Arc<dyn Clock>,

@@ -511,7 +511,6 @@ pub(super) async fn put(store: &Store, objects: Vec<Object>) {
     store.propose(None, changes.collect(), Duration::from_secs(1)).await.unwrap();
 }
 
-/// The usage that the node of a task reports.
 pub(super) fn node_usage(task: &Task) -> NodeUsage {
     let used = Usage { nano_cpus: 9, ..Usage::default() };
     let (node, at) = (NodeId::from_bytes(id(1)), Timestamp(1_795_241_093_753_084_380));

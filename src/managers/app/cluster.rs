@@ -143,7 +143,6 @@ pub async fn join(app: &App, request: JoinRequest) -> Result<(), Error> {
     Ok(app.control.join(request).await?)
 }
 
-/// Makes this node leave its cluster.
 pub async fn leave(app: &App, leave: LeaveMode) -> Result<(), Error> {
     let locked = app.control.state().participation == LocalNodeState::Locked;
     if locked && leave == LeaveMode::Gracefully {

@@ -49,11 +49,9 @@ pub enum ErrorKind {
     Timeout,
     /// The disks of the managers are full.
     NoSpace,
-    /// The connection to another node was lost.
     ConnectionLost,
     /// A Docker Engine rejected or failed the request with the given HTTP status code.
     Engine(u16),
-    /// An internal error of this program.
     Internal,
     /// An error of the cluster's control API, with its gRPC status code.
     Control(GrpcStatusCode),
@@ -64,7 +62,6 @@ pub enum ErrorKind {
 #[error("{message}")]
 pub struct Error {
     pub kind: ErrorKind,
-    /// The message for the user.
     pub message: String,
 }
 
@@ -73,7 +70,6 @@ impl Error {
         Self { kind, message: message.into() }
     }
 
-    /// Creates an error of the cluster's control API.
     pub(crate) fn control(code: GrpcStatusCode, text: impl std::fmt::Display) -> Self {
         Self::new(ErrorKind::Control(code), text.to_string())
     }

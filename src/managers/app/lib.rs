@@ -99,7 +99,6 @@ pub struct App {
     pub dispatcher: watch::Receiver<Option<Dispatcher>>,
     pub engine: Arc<dyn LocalEngine>,
     pub images: Arc<dyn NodeImageStores>,
-    /// The volumes on the engines of all nodes.
     pub volumes: Arc<dyn volumes::creation::NodeVolumeCreator>,
     pub failed_image_lookups: FailedImageLookups,
     pub oidc_client: Arc<dyn OidcClient>,
@@ -178,7 +177,6 @@ impl App {
         self.dispatcher.borrow().clone().ok_or_else(Error::no_dispatcher)
     }
 
-    /// Returns the tunnels to the agents and engines of all nodes.
     pub fn tunnels(&self) -> Result<NodeTunnels, Error> {
         Ok(self.dispatcher()?.tunnels())
     }

@@ -60,7 +60,6 @@ pub struct LocalNodeInfo {
     pub participation: LocalNodeState,
     /// This node's ID; `None` until the node has joined or created a cluster.
     pub node: Option<NodeId>,
-    /// The address at which the other nodes reach this node.
     pub addr: Option<IpAddr>,
     /// Whether the node is a manager (its store may still be starting).
     pub is_manager: bool,
@@ -79,7 +78,6 @@ pub struct LocalNodeInfo {
 /// The state of a manager's scheduled backups.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct BackupStatus {
-    /// The directory that backups are written to.
     pub directory: PathBuf,
     /// The time from one backup to the next.
     pub every: Duration,
@@ -89,7 +87,6 @@ pub struct BackupStatus {
     pub last: Option<Timestamp>,
     /// The time and the error of the last scheduled cluster backup, if it failed; `None` if it succeeded.
     pub failure: Option<(Timestamp, String)>,
-    /// When the next backup is due.
     pub next: Option<Timestamp>,
 }
 
@@ -166,9 +163,7 @@ pub struct JoinRequest {
 /// detected automatically.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct NodeAddresses {
-    /// The address to listen on.
     pub listen: String,
-    /// The address that is advertised to other nodes.
     pub advertise: String,
 }
 
@@ -177,7 +172,6 @@ pub struct NodeAddresses {
 pub struct RestoreRequest {
     /// The backup file's content.
     pub archive: Bytes,
-    /// The passphrase that decrypts the backup.
     pub passphrase: Sensitive,
     pub addresses: NodeAddresses,
     /// Whether tasks are scheduled on this node after the cluster is restored. They should not be if the backup is
@@ -196,7 +190,6 @@ pub enum ExecuteOrDryRun {
     Real,
 }
 
-/// A request to change the address that this node advertises.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdvertiseRequest {
     /// An IP address or an interface, with or without a port.
@@ -222,7 +215,6 @@ pub struct RecoverRequest {
 pub struct QuorumRecoveryResult {
     /// The ID of the only manager that remains after the recovery from a loss of quorum.
     pub node: NodeId,
-    /// The address of the remaining manager.
     pub addr: SocketAddr,
     /// The new recovery epoch: a number that distinguishes the cluster after this recovery from a loss of quorum from the
     /// cluster before it. The same number is used as the first Raft term after the recovery and as this manager's Raft
@@ -320,7 +312,6 @@ pub enum NodeControlError {
     /// The request was to unlock, but the manager is not locked.
     #[error("swarm is not locked")]
     NotLocked,
-    /// The unlock key is wrong.
     #[error("swarm could not be unlocked: invalid key provided")]
     InvalidKey,
     /// The text is no unlock key at all.
@@ -337,7 +328,6 @@ pub enum NodeControlError {
     /// The request cannot be carried out now.
     #[error("{0}")]
     Unavailable(String),
-    /// An internal error occurred.
     #[error("{0}")]
     Internal(String),
 }
@@ -390,7 +380,6 @@ pub trait NodeControl: Send + Sync + Debug {
         request: RecoverRequest,
     ) -> BoxFuture<'_, Result<QuorumRecoveryResult, NodeControlError>>;
 
-    /// Gives this node the new addresses of managers whose addresses have changed.
     fn set_manager_addresses(
         &self,
         managers: Vec<String>,

@@ -202,7 +202,6 @@ impl ServiceBeforeUpdate {
         Ok(Self { read, service, current, scaled: None })
     }
 
-    /// Returns the service's current spec.
     pub fn spec(&self) -> &ServiceSpec {
         &self.current.spec
     }

@@ -24,7 +24,6 @@ use swarm_raft::{ProposeError, ReadError};
 use swarm_state::Rejection;
 use tonic::Status;
 
-/// The timeout for reading the latest cluster state.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for committing one change of the cluster state through Raft.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);

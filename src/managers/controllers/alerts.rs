@@ -39,7 +39,6 @@ use crate::periodic::run_while_leading;
 const EVALUATION_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the Raft commit of a change to the stored alerts may take.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The interval at which the leader looks for incidents.
 const INCIDENT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Stores the beginning and the end of incidents while this node leads.

@@ -47,14 +47,11 @@ const OUTPUT_BACKOFF: ExponentialBackoff =
 /// The maximum number of characters of a stored error message.
 const MAX_ERROR_CHARS: usize = 4000;
 
-/// The work that the state of a git source asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum GitSourceWork {
     /// Nothing may be done: the git source is paused, or its owner has lost the right to it.
     Nothing,
-    /// The repository is polled.
     Poll,
-    /// A commit is deployed.
     Deploy(RunningGitDeploy),
 }
 

@@ -159,7 +159,6 @@ impl LeaseReporter {
         *self.inner.reported_until.borrow()
     }
 
-    /// Records that the node of a session leaves the cluster.
     pub(crate) fn leave(&self, node: NodeId, session: SessionId) {
         let now = self.inner.env.clock.instant();
         let mut table = self.inner.table();
@@ -170,7 +169,6 @@ impl LeaseReporter {
         }
     }
 
-    /// Records that a session was closed.
     pub(crate) fn close(&self, node: NodeId, session: SessionId) {
         let mut table = self.inner.table();
         if let Some(lease) = table.get_mut(&node).filter(|lease| lease.session == session) {

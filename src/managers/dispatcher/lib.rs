@@ -113,7 +113,6 @@ pub(crate) struct SessionContext {
     pub(crate) usage: ClusterUsageCollector,
     pub(crate) audit: AuditLog,
     pub(crate) volume_operations: VolumeOperationRegistry,
-    /// The manager's own node.
     pub(crate) node: NodeId,
 }
 
@@ -127,7 +126,6 @@ pub struct Dispatcher {
 #[derive(Clone, derive_more::Debug)]
 #[debug("DispatcherSettings({node:?})")]
 pub struct DispatcherSettings {
-    /// The manager's own node.
     pub node: NodeId,
     /// Timeouts and intervals of the cluster.
     pub timing: Timing,
@@ -215,7 +213,6 @@ impl Dispatcher {
         AuditServer::new(self.shared.audit.clone())
     }
 
-    /// The running and recent operations on volumes.
     pub fn volume_operations(&self) -> VolumeOperationRegistry {
         self.shared.volume_operations.clone()
     }

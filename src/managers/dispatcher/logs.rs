@@ -60,11 +60,9 @@ pub struct TaskLogSelection {
 /// A log message from an agent, with its task and node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AgentLogStreamItem {
-    /// The task that produced the log message.
     pub task: TaskId,
     /// The node that runs the task that produced the log message.
     pub node: NodeId,
-    /// The message as the agent published it.
     pub message: LogMessage,
 }
 

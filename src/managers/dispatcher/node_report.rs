@@ -24,9 +24,7 @@ const MAX_DESCRIPTION_BYTES: usize = 256 << 10;
 pub(super) const MAX_TEXT_BYTES: usize = 8 << 10;
 /// Longest host name, in bytes (RFC 1035).
 const MAX_HOSTNAME_BYTES: usize = 255;
-/// Maximum number of a node's addresses that are stored.
 const MAX_ADDRESSES: usize = 64;
-/// Maximum number of a node's alarms that are stored.
 const MAX_ALARMS: usize = 16;
 /// How many times an agent session writes its node description again after the description was overwritten in the cluster
 /// state. Without a limit, two machines with one identity, such as copies of a disk, would overwrite each other's

@@ -82,6 +82,7 @@ impl TrustBundleSync {
 mod tests {
     use swarm_domain::cluster::{Cluster, TrustBundle as Roots};
     use swarm_domain::{ClusterId, Timestamp};
+    use swarm_identity::authority;
     use swarm_state::fixtures::{node_id, small};
 
     use super::*;

@@ -149,7 +149,6 @@ impl NodeTunnels {
         is_newest && agents.remove(&node).is_some()
     }
 
-    /// Returns the nodes whose agents are connected to this manager.
     pub fn connected(&self) -> Vec<NodeId> {
         self.registry().agents.keys().copied().collect()
     }
@@ -172,7 +171,6 @@ impl NodeTunnels {
         self.registry().agents.get(&node).map(|agent| agent.outbox.clone())
     }
 
-    /// The addresses of all other managers.
     pub(super) fn other_managers(&self) -> Vec<SocketAddr> {
         let view = self.store.view();
         let others = view.nodes.values().filter(|node| node.id != self.node);
@@ -211,7 +209,6 @@ impl NodeTunnels {
         self.stream(node, Kind::Engine(EngineRequest {})).await
     }
 
-    /// Opens a connection to a port of a task.
     pub async fn port(
         &self,
         node: NodeId,
@@ -246,7 +243,6 @@ impl NodeTunnels {
         }
     }
 
-    /// The node's name for users.
     pub(super) fn name(&self, id: NodeId) -> String {
         let view = self.store.view();
         let Some(node) = view.node(id) else { return id.to_string() };

@@ -34,7 +34,6 @@ use super::tunnels::NodeTunnels;
 /// Capacity of the queue of reports from the source and target nodes of a volume transfer.
 const QUEUE_CAPACITY: usize = 16;
 
-/// A request to transfer a volume from one node to another.
 #[derive(Clone, Debug)]
 pub struct TransferRequest {
     /// The name of the volume to transfer, which is the same on the source and target nodes.
@@ -65,7 +64,6 @@ pub struct TransferRequest {
     pub recorded: Option<NumberedStandbyVersion>,
 }
 
-/// The result of a request for a transfer.
 #[derive(Debug)]
 pub enum TransferStart {
     Started(VolumeTransfer),
@@ -144,7 +142,6 @@ pub struct BackupOptions {
     pub is_by_deployer: bool,
 }
 
-/// The options for restoring a volume from a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreOptions {
     /// The volume's name.
@@ -178,7 +175,6 @@ pub struct StoredBackup {
     pub bytes: u64,
 }
 
-/// The disk usage of a volume on its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VolumeDiskUsage {
     pub name: String,

@@ -17,7 +17,6 @@ const MAX_NODE_OFFSET: Duration = Duration::from_secs(60);
 /// The start of 2026. A clock that has lost its battery shows an earlier date.
 const EARLIEST_DATE: Timestamp = Timestamp(1_767_225_600_000_000_000);
 
-/// One reading of the leader's clocks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LeaderClocks {
     pub(super) cluster: Timestamp,

@@ -27,7 +27,6 @@ const MIN_BATCH_TIMEOUT: Duration = Duration::from_millis(500);
 /// An error in sending a batch of lease renewals to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LeaseError {
-    /// No leader is known to this manager.
     #[error("there is no leader")]
     NoLeader,
     /// The leader did not respond in time, or rejected the batch.

@@ -31,7 +31,6 @@ const TAKEOVER_WINDOW: Duration = Duration::from_secs(60);
 /// A manager's report on one agent's session, which renews the node's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseRenewal {
-    /// The node that the agent runs on.
     pub node: NodeId,
     /// The agent's session with the manager.
     pub session: SessionId,
@@ -51,7 +50,6 @@ pub struct LeaseRenewal {
     pub format: Format,
 }
 
-/// The leader's response to a batch of lease renewals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct LeaseResponse {
     /// The state revision up to which all nodes with a valid lease have applied their assignments (see
@@ -104,7 +102,6 @@ struct LeaseTableState {
     lacks_quorum: AtomicBool,
 }
 
-/// The leases of one leadership term.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TermLeases {
     pub(super) entries: BTreeMap<NodeId, LeaseEntry>,

@@ -94,7 +94,6 @@ pub struct LeaderLoop {
 /// The leader's in-memory tables of what agents report: node leases and service loads.
 #[derive(Clone, Debug)]
 pub struct PlannerObservations {
-    /// The leases that agents renew.
     pub leases: LeaseTable,
     /// The resources that tasks of autoscaled services use.
     pub loads: ServiceLoadTable,
@@ -176,7 +175,6 @@ impl LeaderLoop {
         }
     }
 
-    /// Runs the control loop for one leadership term.
     async fn run_term(&self, term: u64, started: Instant, origin: TermOrigin) -> TermEndReason {
         let mut leadership = self.store.leadership();
         let (mut events, mut members) = (self.store.events(), self.raft.members());
@@ -453,7 +451,6 @@ impl LeaderLoop {
     }
 }
 
-/// The outcome of executing a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PlanOutcome {
     /// All state changes that the planner proposed were applied.

@@ -40,7 +40,6 @@ struct ServiceLoadTableState {
     /// The measured load of each autoscaled service, and the services whose replica count may have to change. The lock is
     /// held for map operations only.
     table: Mutex<(BTreeMap<ServiceId, ServiceLoadEntry>, BTreeSet<ServiceId>)>,
-    /// The resource usage of each node's host.
     hosts: Mutex<BTreeMap<NodeId, Usage>>,
     /// The distance of each node's clock from this manager's, at the same measurement.
     clock_offsets: Mutex<Vec<Duration>>,
@@ -107,7 +106,6 @@ impl ServiceLoadTable {
         self.inner.clock_offsets.lock().clone()
     }
 
-    /// The latest resource usage of each node's host.
     pub(super) fn hosts(&self) -> BTreeMap<NodeId, Usage> {
         self.inner.hosts.lock().clone()
     }

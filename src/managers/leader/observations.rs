@@ -44,7 +44,6 @@ pub(super) struct PlannerInputBuilder {
     /// in which it was unreachable.
     reachable_since: Instant,
     is_reachable: bool,
-    /// The leader's current IP address.
     addr: Option<IpAddr>,
     moved_at: Option<Instant>,
 }

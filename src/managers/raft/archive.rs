@@ -36,9 +36,7 @@ pub const MIN_PASSPHRASE_LEN: usize = 12;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct BackupSummary {
-    /// The version of the backup file format.
     pub format: u32,
-    /// The ID of the cluster that the backup was made of.
     #[serde(rename = "ClusterID")]
     pub cluster: ClusterId,
     /// The time at which the backup was made.

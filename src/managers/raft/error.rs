@@ -66,7 +66,6 @@ pub enum Error {
     /// The initial state of a new cluster could not be committed to the Raft log.
     #[error("could not write to the swarm: {0}")]
     Propose(#[from] ProposeError),
-    /// This Raft member has stopped running.
     #[error("raft has stopped: {0}")]
     Stopped(String),
 }

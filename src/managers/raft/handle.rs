@@ -42,9 +42,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_500);
 pub struct RaftSettings {
     /// The directory of the member's log and snapshots; created if it does not exist.
     pub dir: PathBuf,
-    /// The member's id in the Raft group.
     pub raft_id: RaftId,
-    /// The node that the member runs on.
     pub node: NodeId,
     /// The address at which the other Raft members reach this member's cluster management port (2377).
     pub addr: SocketAddr,
@@ -76,7 +74,6 @@ impl CompactionPolicy {
 /// A Raft member's current term, and the indexes of its last, applied, snapshotted and purged log entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplicationProgress {
-    /// The member's current term.
     pub term: u64,
     /// The index of the last entry in this member's Raft log.
     pub last: u64,

@@ -54,9 +54,7 @@ pub(super) struct RaftLogOpenOptions<'a> {
     /// The directory that holds the file named `floor`, which records the last entry and vote that the Raft log must
     /// contain.
     pub(super) dir: &'a Path,
-    /// The key that encrypts the log on the disk.
     pub(super) key: &'a [u8; 32],
-    /// The raft id of the member that the log belongs to.
     pub(super) raft_id: u64,
 }
 
@@ -123,7 +121,6 @@ impl RaftLog {
         Ok((Self { shared, writer }, ended))
     }
 
-    /// Returns the monitor that detects stalled writes to this Raft log.
     pub(super) fn stalls(&self) -> Arc<StallMonitor> {
         Arc::clone(&self.shared.stalls)
     }

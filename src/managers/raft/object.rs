@@ -13,7 +13,6 @@ use swarm_wire::{DecodeError, types};
 
 /// A part of the state that has a protobuf message.
 pub trait Protobuf: Sized {
-    /// The generated type.
     type Message;
 
     fn to_message(&self) -> Self::Message;
@@ -21,12 +20,10 @@ pub trait Protobuf: Sized {
     fn from_message(message: Self::Message) -> Result<Self, DecodeError>;
 }
 
-/// Encodes a change of the cluster state for the Raft log.
 pub fn encode_change(change: &Change) -> Vec<u8> {
     change.to_message().encode_to_vec()
 }
 
-/// Decodes a change of the cluster state from the Raft log.
 pub fn decode_change(bytes: &[u8]) -> Result<Change, DecodeError> {
     let message = types::Change::decode(bytes);
     Change::from_message(message.map_err(|error| invalid_field("change", error.to_string()))?)

@@ -78,7 +78,6 @@ pub enum PeerError {
 /// The transport for calls to other Raft members. Every call ends by its deadline.
 #[async_trait]
 pub trait PeerTransport: Send + Sync + Debug {
-    /// Requests a vote.
     async fn vote(&self, to: RaftPeer, payload: Bytes, limit: Duration)
     -> Result<Bytes, PeerError>;
 
@@ -96,7 +95,6 @@ pub trait PeerTransport: Send + Sync + Debug {
         None
     }
 
-    /// Transfers leadership.
     async fn transfer(
         &self,
         to: RaftPeer,

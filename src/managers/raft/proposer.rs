@@ -30,7 +30,6 @@ use crate::object::Protobuf as _;
 pub(super) const QUEUE_CAPACITY: usize = 4_096;
 /// The size in bytes at which no further command is added to a log entry.
 const ENTRY_SOFT_LIMIT: usize = 100 << 10;
-/// The maximum number of commands in one entry.
 const MAX_COMMANDS_PER_ENTRY: usize = 512;
 /// The maximum size of one command, chosen so that a secret or config of 1 MB fits.
 pub(super) const MAX_COMMAND_SIZE: usize = 2 << 20;
@@ -290,7 +289,6 @@ fn needs_own_entry(proposal: &Proposal) -> bool {
     changes.any(|change| matches!(change, Change::JoinManager { .. } | Change::SetClockBack(_)))
 }
 
-/// The label under which the metrics count an outcome.
 const fn outcome_label(outcome: &Result<Revision, ProposeError>) -> ProposalOutcome {
     match outcome {
         Ok(_) => ProposalOutcome::Applied,

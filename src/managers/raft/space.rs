@@ -39,7 +39,6 @@ const MIN_FREE_BYTES_FOR_REVOCATIONS: u64 = 6 << 20;
 const REVOCATION_BALLAST_SIZE: u64 = 8 << 20;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Monitors the free space on the Raft log's disk.
 #[derive(Debug)]
 pub(super) struct DiskSpaceMonitor {
     device: Arc<dyn StorageDevice>,

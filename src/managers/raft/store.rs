@@ -15,7 +15,6 @@ use super::FreshnessMonitor;
 /// The current term and leader, as seen by this manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Leadership {
-    /// The current term.
     pub term: u64,
     /// The leader and its address; `None` while no leader is known.
     pub leader: Option<(RaftId, SocketAddr)>,
@@ -101,7 +100,6 @@ pub(super) trait RaftReplica: Send + Sync + Debug {
 /// When a leader computed the changes that it proposes.
 #[derive(Clone, Copy, Debug)]
 pub struct ProposalOrigin {
-    /// The Raft term in which the leader led.
     pub term: u64,
     /// The time on the leader's clock.
     pub at: Timestamp,

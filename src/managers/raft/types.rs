@@ -55,7 +55,6 @@ pub struct CommandOutcomes(pub(super) Vec<Outcome>);
 /// A member of the Raft group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftNode {
-    /// The node that the member runs on.
     pub node: NodeId,
     /// The address of the Raft member's cluster management port (2377).
     pub addr: SocketAddr,

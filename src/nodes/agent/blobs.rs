@@ -33,7 +33,6 @@ use self::store::BlobStore;
 use super::AgentDependencies;
 use super::channels::BlobInputs;
 
-/// The name of the blob store's directory in the agent's data directory.
 const STORE_DIRECTORY: &str = "blobs";
 
 /// Removes the agent's data directory when its node leaves a cluster, except for the blobs that the node holds. Restoring a

@@ -34,7 +34,6 @@ pub(super) fn decode_status(bytes: &[u8]) -> Option<(TaskId, TaskStatus)> {
     Some((TaskId::from_slice(&report.task)?, status))
 }
 
-/// Encodes a list of managers.
 pub(super) fn encode_managers(managers: &[(NodeId, SocketAddr)]) -> Vec<u8> {
     let managers = managers
         .iter()

@@ -43,7 +43,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the node looks for mounts that no task needs. It unmounts one that it finds twice in a row.
 const UNUSED_MOUNT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The node's CSI plugins and their mounts.
 #[derive(Debug)]
 pub(super) struct CsiPlugins {
     env: Env,

@@ -110,7 +110,6 @@ impl AgentHandle {
         publish_if_changed(&self.channels.reports.node_problem, text);
     }
 
-    /// Sets the alarms that the agent reports to the managers.
     pub fn report_alarms(&self, alarms: Vec<ReportedAlarm>) {
         publish_if_changed(&self.channels.reports.alarms, alarms);
     }
@@ -121,7 +120,6 @@ impl AgentHandle {
         self.channels.proxy.position.send_if_modified(|known| std::mem::replace(known, at) != at);
     }
 
-    /// Sets the status of the node's reverse proxy.
     pub fn set_proxy_status(&self, status: ProxyStatus) {
         self.channels.proxy.status.send_replace(status);
     }
@@ -143,7 +141,6 @@ impl AgentHandle {
         self.channels.proxy.responses.send_modify(|log| log.record(reported, &routes, now));
     }
 
-    /// The number of this agent's tasks in each state.
     pub fn task_counts(&self) -> BTreeMap<TaskState, usize> {
         self.channels.tasks.task_counts()
     }

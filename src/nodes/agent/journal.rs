@@ -44,7 +44,6 @@ const KIND_MANAGERS: u8 = 3;
 /// Type tag of the journal's first record, which has the ID of the node that the journal belongs to.
 const KIND_NODE: u8 = 4;
 
-/// An I/O error of the assignment journal.
 #[derive(Debug, thiserror::Error)]
 #[error("assignment journal {path}: {source}")]
 pub struct JournalError {
@@ -68,7 +67,6 @@ pub(super) struct JournalContent {
 pub(super) enum JournalEntry {
     /// A journal entry that records a change to the tasks and related objects that are assigned to this node.
     Diff(AssignmentDiff),
-    /// A journal entry that records a task's new status.
     Status(TaskId, TaskStatus),
     /// A journal entry that records a new list of the cluster's managers.
     Managers(Vec<(NodeId, SocketAddr)>),
@@ -139,7 +137,6 @@ impl AssignmentJournal {
         &self.env
     }
 
-    /// The current content of the journal.
     pub(super) const fn content(&self) -> &JournalContent {
         &self.content
     }

@@ -30,7 +30,6 @@ const HOST_SHUTDOWN_MARGIN: Duration = Duration::from_secs(45);
 /// Stop grace period of containers when the node leaves the cluster by force. Docker kills them at once in that case;
 /// this short time is enough for programs that handle the stop signal.
 const FORCED_GRACE_PERIOD: Duration = Duration::from_secs(1);
-/// Timeout for notifying a manager that the node is leaving.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long removing containers is retried: a restarted engine responds within this time, and an engine that is gone must
 /// not keep the node from leaving.

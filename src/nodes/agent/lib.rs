@@ -82,7 +82,6 @@ use runner::TaskRunnerContext;
 const STARTS_PER_CORE: usize = 2;
 /// Maximum number of containers that are inspected or removed concurrently.
 const MAX_CONCURRENT_OPERATIONS: usize = 32;
-/// Timeout for unpausing containers.
 const UNPAUSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// File name of the assignment journal in the data directory.
 const JOURNAL_FILE: &str = "ledger";
@@ -138,7 +137,6 @@ pub enum Error {
     /// The assignment journal cannot be opened.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// A directory cannot be created.
     #[error("cannot create the directory {path}: {reason}")]
     Directory { path: PathBuf, reason: String },
 }

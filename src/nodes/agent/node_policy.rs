@@ -31,7 +31,6 @@ pub struct NodeAdmissionPolicyEnforcer {
     private: Vec<String>,
     /// Path of the daemon's API socket. It is in a private directory, but the policy can permit containers to mount it.
     socket: String,
-    /// Path of the engine's socket.
     engine: PathBuf,
     /// The directories in which managed CSI plugins mount volumes. Clones share them, because plugins are found later.
     plugin_directories: Arc<Mutex<BTreeSet<PathBuf>>>,

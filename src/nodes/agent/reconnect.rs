@@ -54,7 +54,6 @@ pub enum SessionFailure {
 
 /// The node for which a [`Reconnector`] opens sessions.
 pub trait SessionClient: Sync {
-    /// A session that a manager has accepted.
     type Session<'a>: Send
     where
         Self: 'a;
@@ -71,7 +70,6 @@ pub trait SessionClient: Sync {
     /// The cluster's `Timing::reconnect_delay`, or zero if this node cannot wait.
     fn reconnect_delay(&self) -> Duration;
 
-    /// The record of the node's slow sessions.
     fn slow_sessions(&self) -> &SlowSessions;
 }
 

@@ -146,7 +146,6 @@ impl<'a> ManagerSession<'a> {
         Ok(session)
     }
 
-    /// The address of the manager at the other end of this session.
     pub(super) const fn addr(&self) -> SocketAddr {
         self.addr
     }

@@ -47,7 +47,6 @@ pub(super) enum ObservedContainer {
     Unknown,
     /// The container does not exist.
     Absent,
-    /// The container exists.
     Present(ContainerPhase),
 }
 
@@ -89,7 +88,6 @@ pub(super) struct TaskReconcileInput {
     pub(super) has_probe_update: bool,
     /// The next action for the task's pause, init and sidecar containers.
     pub(super) auxiliary: AuxiliaryContainerAction,
-    /// Whether an auxiliary container of the task is running.
     pub(super) has_running_auxiliary: bool,
 }
 
@@ -113,24 +111,19 @@ pub(super) enum TaskTrafficState {
     Possible,
 }
 
-/// The next operation that a runner performs for its task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TaskRunnerOperation {
-    /// Inspect the container.
     Inspect,
-    /// Report this task state to the managers.
     Report(TaskState),
     /// Wait until a missing prerequisite of the task's container, such as its spec or a network, is available.
     Await(MissingContainerPrerequisite),
     /// Write the task's files: secrets, configs and `resolv.conf`.
     WriteFiles,
-    /// Pull the image.
     Pull,
     /// Create the container.
     Create,
     /// Wait until the restart delay has passed.
     AwaitRestartDelay,
-    /// Start the container.
     Start,
     /// Start the task's pause, init or sidecar container with this index.
     StartAuxiliary(usize),
@@ -147,7 +140,6 @@ pub(super) enum TaskRunnerOperation {
     SetPaused(PauseState),
     /// The container ended by itself: report its exit code.
     Ended {
-        /// The exit code of the task's container.
         code: i64,
         /// Whether the kernel killed a process of the container for lack of memory.
         oom_killed: bool,
@@ -156,7 +148,6 @@ pub(super) enum TaskRunnerOperation {
     },
     /// Another program or user removed the container: report the failure.
     Destroyed,
-    /// Run the post-start hooks.
     RunHooks,
     /// Report the task's readiness according to its probes.
     ReportProbeStatus,
@@ -164,7 +155,6 @@ pub(super) enum TaskRunnerOperation {
     StopUnhealthy,
     /// Wait until no node sends requests to the task any more.
     Drain,
-    /// Stop the container.
     Stop,
     /// Remove the container and its files.
     Remove,

@@ -23,7 +23,6 @@ struct StoppingTask {
     grace: Duration,
     /// How long all containers of the task may take to stop.
     stop_time: Duration,
-    /// The task's pre-stop hooks.
     hooks: Vec<HookAction>,
     addr: Option<IpAddr>,
 }

@@ -40,7 +40,6 @@ impl TaskRunnerInputs {
 #[derive(Clone, Debug)]
 pub(super) struct TaskAssignment {
     pub(super) goal: DesiredTaskState,
-    /// Whether the container is to be paused.
     pub(super) is_paused: bool,
     /// The task's spec, secrets and configs; `None` until all of them have arrived, and for containers without an
     /// assignment.

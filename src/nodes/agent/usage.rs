@@ -41,9 +41,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
 const READING_TTL: Duration = Duration::from_millis(500);
 /// Interval between the resource usage measurements that are stored in the on-disk usage history.
 const HISTORY_INTERVAL: Duration = Duration::from_secs(60);
-/// Capacity of the queue of usage queries.
 pub(super) const QUEUE_CAPACITY: usize = 16;
-/// Timeout for sending a response through the session.
 const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A manager's usage query, and the session that it came from.
@@ -55,7 +53,6 @@ pub(super) struct PendingUsageQuery {
     pub(super) to: mpsc::WeakSender<AgentMessage>,
 }
 
-/// The response to a usage query.
 #[derive(Debug)]
 struct UsageResponse {
     id: u64,

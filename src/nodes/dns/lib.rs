@@ -57,7 +57,6 @@ pub struct DnsServerSettings {
 /// Why the DNS server cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The DNS server cannot bind its port.
     #[error("cannot serve DNS on port {port}: is another program listening there?")]
     Bind {
         port: u16,
@@ -83,14 +82,12 @@ pub struct DnsRecordSources {
     pub engine_resolvers: watch::Receiver<BTreeMap<IpAddr, std::path::PathBuf>>,
 }
 
-/// A handle to the running DNS server.
 #[derive(Clone, Debug)]
 pub struct DnsServerHandle {
     port: u16,
 }
 
 impl DnsServerHandle {
-    /// The port that the server listens on.
     pub const fn port(&self) -> u16 {
         self.port
     }

@@ -34,11 +34,9 @@ const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a socket error, which prevents a busy loop.
 const SOCKET_ERROR_DELAY: Duration = Duration::from_millis(50);
 
-/// The state that all async tasks of the DNS server share.
 #[derive(Debug)]
 pub(super) struct DnsServerState {
     pub(super) env: Env,
-    /// The port that this server listens on.
     port: u16,
     scope: AsyncTaskScope,
     pub(super) zone: ArcSwap<Zone>,

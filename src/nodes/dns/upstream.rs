@@ -142,7 +142,6 @@ fn read_files() -> UpstreamNameServers {
     UpstreamNameServers { primary, behind_stub }
 }
 
-/// The addresses of this host's name servers.
 pub(super) fn host_servers() -> Vec<IpAddr> {
     let UpstreamNameServers { primary, behind_stub } = read_files();
     primary.iter().chain(&behind_stub).map(SocketAddr::ip).collect()

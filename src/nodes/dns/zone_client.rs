@@ -15,7 +15,6 @@ use swarm_env::Env;
 use super::answer::Transport;
 use super::upstream::{UpstreamForwarder, exchange_tcp, exchange_udp};
 
-/// The port of name servers.
 const PORT: u16 = 53;
 /// The timeout of one query to a name server; each query is attempted twice.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,7 +23,6 @@ const ATTEMPTS: usize = 2;
 const EDNS_PAYLOAD_BYTES: u16 = 1232;
 /// The maximum number of CNAME records that are followed.
 const MAX_CNAME_DEPTH: usize = 8;
-/// The maximum number of a zone's name servers that are queried.
 const MAX_NAME_SERVERS: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -27,7 +27,6 @@ use super::policy::{self, NetworkPolicyInputs};
 use super::port_proxy::PortProxyListenPorts;
 use super::rules::{self, RulesetFragment, RulesetFragmentKey, RulesetFragments};
 
-/// The desired state of one overlay network on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DesiredOverlayNetwork {
     /// The network's name, for messages.
@@ -44,7 +43,6 @@ pub(super) struct DesiredOverlayNetwork {
     pub(super) local: IpAddr,
     pub(super) port: u16,
     pub(super) outer: IpAddr,
-    /// The MTU that the user has set for the network.
     pub(super) mtu: Option<u32>,
     /// The largest packet that the node sends on its physical network.
     pub(super) max_mtu: u32,
@@ -54,7 +52,6 @@ pub(super) struct DesiredOverlayNetwork {
     pub(super) reaches_host: bool,
     /// The tunnel addresses of the other nodes.
     pub(super) peers: BTreeMap<NodeId, IpAddr>,
-    /// The gateway addresses of the other nodes in the network.
     pub(super) gateways: BTreeMap<NodeId, Ipv4Addr>,
     /// Whether all traffic to other nodes goes through WireGuard: because the network is encrypted, or because this node
     /// is behind NAT.
@@ -402,7 +399,6 @@ impl DesiredOverlayNetwork {
         self.dual?.ipv6_of(addr)
     }
 
-    /// Whether an address is in the network's subnet.
     pub(super) fn contains(&self, addr: Ipv4Addr) -> bool {
         let (base, prefix) = self.subnet;
         Subnet { base, prefix }.offset(addr).is_some()

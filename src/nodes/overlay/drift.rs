@@ -99,7 +99,6 @@ impl ExpectedNetwork<'_> {
             || self.is_static_neighbour(message)
     }
 
-    /// Whether the overlay sets the neighbour that a message is about.
     fn is_static_neighbour(&self, message: &NeighbourMessage) -> bool {
         let vni = self.name_of(message.header.ifindex).and_then(|name| vni_of(name, "ov"));
         let segment = vni.and_then(|vni| self.desired.segments.get(&vni));

@@ -41,7 +41,6 @@ pub enum Error {
          leave it: {LEAVE_DOCKER_SWARM}"
     )]
     VniInUse { vni: u32 },
-    /// The kernel refused an operation.
     #[error("cannot {act}: {reason}")]
     Kernel { act: String, reason: String },
 }

@@ -76,7 +76,6 @@ use ruleset_monitor::RulesetMonitor;
 use underlay::WireGuardManager;
 pub use underlay::{run as run_tunnel, run_relay};
 
-/// The settings of the overlay on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverlaySettings {
     pub node: NodeId,

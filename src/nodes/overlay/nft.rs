@@ -31,7 +31,6 @@ impl LoadedRuleset {
         Self { filter: NetfilterSocket::default(), monitor, fragments: None, foreign }
     }
 
-    /// Whether the overlay has loaded its tables.
     pub(super) const fn is_loaded(&self) -> bool {
         self.fragments.is_some()
     }

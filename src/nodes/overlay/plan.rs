@@ -75,20 +75,16 @@ pub(super) struct KernelNetworkInterface {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum NetworkInterfaceKind {
     Bridge,
-    /// A VXLAN tunnel.
     Vxlan {
         /// The VXLAN network identifier.
         vni: u32,
-        /// The local address of the tunnel.
         local: Option<IpAddr>,
-        /// The UDP port of the tunnel.
         port: u16,
         /// Whether the tunnel learns remote addresses from received packets.
         learning: bool,
     },
     /// The WireGuard interface of encrypted networks, and whether WireGuard runs in the kernel or in a userspace process.
     Tunnel(WireGuardBackend),
-    /// Any other kind of interface.
     #[default]
     Other,
 }
@@ -123,7 +119,6 @@ pub(super) struct KernelNetworkState {
     pub(super) ndp_proxies: BTreeSet<(String, Ipv6Addr)>,
     /// Sysctls that exist, by path below `/proc/sys`.
     pub(super) sysctls: BTreeMap<String, String>,
-    /// The routing rules that select the overlay's routing tables.
     pub(super) routing_rules: BTreeSet<RoutingRule>,
     /// The default routes in the overlay's routing tables, which send replies back into an overlay network.
     pub(super) return_routes: BTreeSet<ReturnRoute>,
@@ -138,12 +133,10 @@ impl KernelNetworkState {
     }
 }
 
-/// The name of the engine's bridge of a network.
 pub(super) fn bridge_name(vni: u32) -> String {
     format!("ov{vni}")
 }
 
-/// Returns the name of an overlay network's VXLAN interface.
 pub(super) fn vxlan_name(vni: u32) -> String {
     format!("vx{vni}")
 }

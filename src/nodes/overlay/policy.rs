@@ -340,7 +340,6 @@ impl NetworkPolicyInputs {
     }
 }
 
-/// Updates the network policy's nftables ruleset fragments for the next desired network state.
 pub(super) fn update_fragments(
     fragments: &mut RulesetFragments,
     before: &DesiredNetworkState,
@@ -387,7 +386,6 @@ pub(super) fn update_fragments(
     }
 }
 
-/// A flow that the network policy rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RejectedFlow {
     /// The source address; for a task, its IPv4 address.

@@ -43,11 +43,9 @@ pub(super) enum RulesetFragmentKey {
     Node,
     /// The rules of the overlay network with this VXLAN identifier.
     Network(u32),
-    /// The load balancing rules of a service on a network.
     Service(NetworkId, ServiceId),
     /// The anti-spoofing rules for the interfaces of this node's containers.
     VethPorts,
-    /// The rule that rejects traffic to the address of a removed task.
     RemovedTask(Ipv4Addr),
     Policy(NetworkId, ServiceId),
     /// The default egress rules, which block protected destinations such as cloud metadata services.

@@ -25,7 +25,6 @@ const CHAIN_NAME: u16 = 2;
 /// The chains of iptables that the engine changes for each container with a published port.
 const CONTAINER_CHAINS: [&str; 2] = ["DOCKER", "POSTROUTING"];
 
-/// Which rules have changed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum RulesetChange {
     #[default]

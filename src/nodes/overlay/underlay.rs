@@ -331,7 +331,6 @@ impl WireGuardManager {
     }
 }
 
-/// Whether the tunnel's interface exists.
 fn interface_exists() -> bool {
     if_nametoindex(WIREGUARD_INTERFACE).is_ok()
 }

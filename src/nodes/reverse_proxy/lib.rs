@@ -54,7 +54,6 @@ impl ReverseProxyListeners {
         Ok(Self { http: Arc::new(listen()?), https: Arc::new(listen()?) })
     }
 
-    /// Returns the local ports for HTTP and for HTTPS.
     pub fn ports(&self) -> std::io::Result<[u16; 2]> {
         Ok([self.http.local_addr()?.port(), self.https.local_addr()?.port()])
     }
@@ -79,7 +78,6 @@ fn listen() -> std::io::Result<TcpListener> {
     socket.listen(BACKLOG)?.into_std()
 }
 
-/// The node-specific settings of the reverse proxy.
 #[derive(Clone, Debug)]
 pub struct ReverseProxySettings {
     /// The listening sockets.
@@ -94,7 +92,6 @@ pub struct ReverseProxySettings {
 /// The inputs that the reverse proxy watches for changes.
 #[derive(Clone, Debug)]
 pub struct ProxyConfigSources {
-    /// The node's assignments from the managers.
     pub assignments: watch::Receiver<Arc<AssignmentSet>>,
     /// The health of this node's tasks. The proxy uses it directly, without waiting for the managers to receive it.
     pub local: watch::Receiver<Arc<BTreeMap<TaskId, bool>>>,
@@ -105,7 +102,6 @@ pub struct ProxyConfigSources {
     pub network_assignments: watch::Receiver<AssignmentSet>,
 }
 
-/// A handle to the running reverse proxy.
 #[derive(Clone, Debug)]
 pub struct ReverseProxyHandle {
     applied_position: watch::Receiver<Option<Position>>,

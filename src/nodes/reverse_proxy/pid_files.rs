@@ -60,7 +60,6 @@ pub fn stop_leftover_process(run_dir: &Path) {
     }
 }
 
-/// Returns the recorded proxy processes that are still running.
 fn running(run_dir: &Path) -> Vec<RecordedProxyProcess> {
     let read = |name| std::fs::read_to_string(run_dir.join(name)).unwrap_or_default();
     let mut processes = parse(&read(ALL_PIDS_FILE), &read(NEWEST_PID_FILE));

@@ -183,7 +183,6 @@ impl ProxySupervisor {
         Ok(())
     }
 
-    /// Spawns the proxy process and passes the listeners to it.
     fn spawn_proxy(&self) -> io::Result<ProxyProcess> {
         let listeners = &self.settings.listeners;
         let [http, https] = [&listeners.http, &listeners.https].map(|it| it.try_clone());

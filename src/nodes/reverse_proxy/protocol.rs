@@ -14,7 +14,6 @@ use swarm_domain::route::responses::RouteResponses;
 /// the same kind set; [`Self::Tasks`] replaces only the tasks of one service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum ProxyCommand {
-    /// Replaces the route table.
     Routes(RouteTable),
     /// Sets the tasks of a service that receive requests. While the list is empty, requests are queued.
     Tasks {
@@ -35,7 +34,6 @@ pub(super) enum ProxyCommand {
     Challenges(BTreeMap<String, String>),
     /// Replaces the custom pages for errors that the proxy itself generates, by config name.
     Pages(BTreeMap<String, String>),
-    /// Replaces the proxy's settings.
     Settings(ProxySettings),
     /// Sets the address of the Unix socket through which the daemon forwards the dashboard's requests to a manager.
     DashboardSocket(String),
@@ -46,7 +44,6 @@ pub(super) enum ProxyCommand {
     Reach(u64),
 }
 
-/// The endpoint of a task that receives requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TaskEndpoint {
     /// The ID of the backend task that the proxy forwards requests to.
@@ -98,7 +95,6 @@ pub(super) struct CertificatePem {
     pub key: String,
 }
 
-/// The cluster-wide settings of the reverse proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ProxySettings {
     /// The addresses or CIDR ranges of proxies whose `X-Forwarded-*` headers are trusted.
@@ -111,7 +107,6 @@ pub(super) struct ProxySettings {
     pub page: String,
 }
 
-/// A report from the proxy process to the agent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum ProxyReport {
     /// The proxy is serving requests.
@@ -143,8 +138,10 @@ pub(super) enum MetricsSubject {
     Unrouted,
     /// The requests for the route with this name.
     Route(String),
-    /// The calls from one service to another.
-    Call { caller: String, called: String },
+    Call {
+        caller: String,
+        called: String,
+    },
 }
 
 /// The request metrics of one route or caller, and of one responding service.

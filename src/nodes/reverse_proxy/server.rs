@@ -72,7 +72,6 @@ const IDLE_SWEEP_INTERVAL: Duration = Duration::from_secs(4);
 /// The maximum number of reports that are queued for the agent.
 const REPORT_QUEUE_CAPACITY: usize = 4096;
 
-/// The sockets that the process inherits from the daemon.
 #[derive(Debug)]
 struct InheritedSockets {
     agent: UnixStream,

@@ -27,7 +27,6 @@ pub enum CommandTimeout {
     Idle(Duration),
 }
 
-/// An item of a command's standard input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CommandInput {
     /// The next chunk of the command's standard input.

@@ -3,34 +3,28 @@
 use swarm_domain::TaskId;
 use swarm_domain::service::PortConfig;
 
-/// A container as the engine reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Container {
     pub id: String,
     /// The task that the container belongs to, by its label.
     pub task: TaskId,
-    /// The container's lifecycle phase.
     pub phase: ContainerPhase,
     /// The exit code and output of the container's last health check, if that has failed.
     pub health_failure: Option<String>,
     /// The id of the container's main process; 0 while the container does not run.
     pub pid: i64,
-    /// The container's ports that are published on the host.
     pub ports: Vec<PortConfig>,
     /// The TCP port that the image exposes, if it exposes exactly one.
     pub listens: Option<u16>,
-    /// The task's auxiliary containers.
     pub auxiliaries: Vec<AuxiliaryContainer>,
 }
 
 /// A sidecar, init or pause container of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuxiliaryContainer {
-    /// The engine's id of the container.
     pub id: String,
     /// The name of the sidecar or init container, or [`super::spec::group::PAUSE_CONTAINER`].
     pub name: String,
-    /// The container's lifecycle phase.
     pub phase: ContainerPhase,
     /// The exit code and output of the container's last health check, if that has failed.
     pub health_failure: Option<String>,
@@ -39,22 +33,18 @@ pub struct AuxiliaryContainer {
 /// A container in a cluster network that belongs to no service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StandaloneContainer {
-    /// The engine's id of the container.
     pub id: String,
     /// Whether the container has exited. One that was only created has not.
     pub has_exited: bool,
 }
 
-/// The lifecycle phase of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ContainerPhase {
     /// The container was created and never started.
     Created,
     /// The container runs; its health is known if it has a health check.
     Running(ContainerHealth),
-    /// The container has ended.
     Exited {
-        /// The exit code of the container.
         code: i64,
         /// Whether the kernel killed the container because it ran out of memory.
         oom_killed: bool,
@@ -64,7 +54,6 @@ pub enum ContainerPhase {
     },
 }
 
-/// The health of a running container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ContainerHealth {
     /// The container has no health check.

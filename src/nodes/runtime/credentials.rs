@@ -16,7 +16,6 @@ const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Root's home directory, which is needed because systemd does not set `HOME` for services.
 const ROOT_HOME: &str = "/root";
 
-/// The path of root's Docker config.
 pub(super) fn config_path() -> PathBuf {
     let folder = std::env::var_os("DOCKER_CONFIG").filter(|it| !it.is_empty());
     folder.map_or_else(|| Path::new(ROOT_HOME).join(".docker"), PathBuf::from).join("config.json")

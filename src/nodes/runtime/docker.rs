@@ -292,7 +292,6 @@ impl DockerRuntime {
         self.ids.lock().remove(&task);
     }
 
-    /// Lists this node's containers that have the given label.
     async fn node_containers(&self, label: String) -> Result<Vec<ContainerSummary>, Error> {
         let own = format!("{}={}", spec::LABEL_NODE, self.settings.node);
         self.containers([("label", vec![own, label])]).await

@@ -34,7 +34,6 @@ pub fn line(bytes: &[u8]) {
     assert!(length + decoder.finish().map_or(0, |part| part.data.len()) <= bytes.len());
 }
 
-/// Expands a template of a service.
 pub fn template(text: &str) {
     drop(expand(text, &spec::fixtures::plan_of(ServiceSpec::default())));
 }

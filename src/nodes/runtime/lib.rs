@@ -67,16 +67,13 @@ use swarm_domain::{Labels, Network, Task, TaskId, Timestamp};
 /// The desired configuration of the Docker bridge network that implements a cluster network on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DesiredBridgeNetwork {
-    /// The name of the engine's network.
     pub name: String,
     /// The name of the network's bridge (`ov<VNI>`).
     pub bridge: String,
-    /// The subnet of the containers' addresses.
     pub subnet: Subnet,
     pub gateway: Ipv4Addr,
     /// The network's IPv4 and IPv6 subnets, if it is a dual-stack network.
     pub dual: Option<DualStackSubnets>,
-    /// The MTU of the containers' interfaces.
     pub mtu: u32,
     /// Whether the network has no route to the outside.
     pub is_internal: bool,
@@ -128,7 +125,6 @@ pub enum NameServerChange {
     Remove(Ipv4Addr),
 }
 
-/// The state of the engine's own swarm mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SwarmMode {
     /// The engine is in no swarm of its own.
@@ -254,7 +250,6 @@ pub trait Runtime: Send + Sync + Debug {
         image: &'a str,
     ) -> BoxFuture<'a, Result<Option<Vec<String>>, Error>>;
 
-    /// Whether the engine has the content of an image.
     fn has_image<'a>(&'a self, _image: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move { Ok(false) })
     }

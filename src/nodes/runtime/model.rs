@@ -182,7 +182,6 @@ impl FakeRuntime {
         }
     }
 
-    /// Sets the health of a running container.
     pub fn set_health(&self, task: TaskId, health: ContainerHealth) {
         let mut inner = self.lock();
         if let Some(entry) = inner.containers.get_mut(&task)
@@ -205,12 +204,10 @@ impl FakeRuntime {
         }
     }
 
-    /// The calls that the fake engine has recorded so far.
     pub fn calls(&self) -> Vec<RecordedEngineCall> {
         self.lock().calls.clone()
     }
 
-    /// The networks that were created.
     pub fn networks(&self) -> Vec<DesiredBridgeNetwork> {
         self.lock().networks.values().cloned().collect()
     }
@@ -296,7 +293,6 @@ impl FakeRuntimeState {
         self.foreign_ports.contains(&port) || self.containers.values().any(is_taken)
     }
 
-    /// Ends the auxiliary containers of a task.
     fn end_auxiliaries(&mut self, task: TaskId) {
         let others = self.containers.get_mut(&task).map(|entry| &mut entry.container.auxiliaries);
         for other in others.into_iter().flatten() {

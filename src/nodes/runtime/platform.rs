@@ -72,7 +72,6 @@ pub(super) fn image_status(image: &ImageInspect, handlers: &[String]) -> ImageCo
     }
 }
 
-/// The platform that an image declares.
 fn platform_of(image: &ImageInspect) -> Platform {
     Platform {
         architecture: image.architecture.clone().unwrap_or_default(),

@@ -63,7 +63,6 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The engine's own networks that a service may name in its spec.
 const ENGINE_NETWORKS: [&str; 3] = ["host", "none", "bridge"];
 
-/// The name of the container that is created from a container plan.
 pub fn container_name(plan: &ContainerCreationInput) -> String {
     group::name(plan, &plan.part)
 }
@@ -476,7 +475,6 @@ pub(super) fn task_of<'a>(
 
 #[cfg(any(test, feature = "test-util"))]
 pub(super) mod fixtures;
-/// The daemon's run directory.
 pub(crate) fn run_directory(plan: &ContainerCreationInput) -> &Path {
     // The files of the main container are in `RUN/tasks/TASK`, and those of other containers one level below.
     let depth = if plan.part.is_empty() { 2 } else { 3 };

@@ -40,7 +40,6 @@ pub enum EngineObjectKind {
 }
 
 impl EngineObjectKind {
-    /// The type and the actions of the engine's events.
     const fn events(self) -> (&'static str, &'static [&'static str]) {
         match self {
             Self::Image => ("image", &["tag", "untag", "load", "import", "pull", "delete"]),

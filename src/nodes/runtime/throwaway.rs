@@ -55,7 +55,6 @@ pub struct ThrowawayRequest {
     pub max_memory: i64,
 }
 
-/// The main process of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerProcess {
     /// The ID of the container's image.

@@ -4,7 +4,6 @@ use std::fmt::Debug;
 
 use swarm_domain::Labels;
 
-/// A volume as the engine lists it.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct EngineVolume {
     pub name: String,

@@ -21,7 +21,6 @@ use super::tree::{OverwrittenPathKind, VolumeTree};
 const ENTRY_SIZE: u64 = 4 << 10;
 
 impl VolumeTree {
-    /// Writes all files of a volume into a tar archive.
     pub(super) fn archive<W: Write>(&self, out: W) -> Result<W, VolumeError> {
         let (mut archive, found) = (Builder::new(out), self.scan()?);
         let own = found.values().filter(|it| it.file.kind() != Kind::Link);

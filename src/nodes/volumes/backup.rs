@@ -50,7 +50,6 @@ use super::{VolumeManager, encoded};
 const DEFAULT_TIMEOUT: CommandTimeout = CommandTimeout::Idle(Duration::from_secs(3600));
 /// How long a backup waits for a running backup of its volume, or for a dump that is being loaded.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// The resolution of the timestamp in a backup's file name.
 const NAME_RESOLUTION: Duration = Duration::from_secs(1);
 
 /// A volume backup in progress: the request, the volume's files, and the container for its commands.
@@ -158,7 +157,6 @@ impl VolumeManager {
         Ok(MadeBackup { archive: VolumeArchive { file, bytes: packed.bytes }, test })
     }
 
-    /// Pipes a backup into a command on this host.
     async fn pipe(&self, job: &BackupJob<'_>) -> Result<MadeBackup, VolumeError> {
         let (pack, command) = (self.packer(job).await?, job.wanted.command.clone());
         let packed = blocking(&self.scope, move || pipe_into(&command, pack)).await?;

@@ -23,7 +23,6 @@ const READ_AHEAD_BLOCKS: usize = 4;
 const POOLED_BUFFERS: usize = 48;
 
 pub(super) type Digest = [u8; 32];
-/// The digests of a file's blocks.
 pub(super) type BlockDigests = Vec<Digest>;
 
 /// The hash function with which the source and target nodes of a volume transfer compare file blocks.

@@ -101,7 +101,6 @@ pub struct VolumeManager {
     pub state: Arc<VolumeState>,
     pub scope: AsyncTaskScope,
     pub pauser: ContainerPauser,
-    /// The directory of state files.
     pub state_dir: PathBuf,
 }
 
@@ -124,7 +123,6 @@ impl VolumeManager {
         checked.ok_or(unchecked)?.map_err(TunnelError::Refused)
     }
 
-    /// Sends a copy of a volume to another node.
     pub async fn send_volume(
         &self,
         wanted: VolumeSource,
@@ -176,7 +174,6 @@ impl VolumeManager {
         self.state.digests.of(volume, self.env.entropy.key())
     }
 
-    /// Receives a copy of another node's volume.
     pub async fn receive_volume(
         &self,
         wanted: VolumeTarget,

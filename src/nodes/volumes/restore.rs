@@ -34,7 +34,6 @@ const RESTORED_DIR: &str = "swarm-restored";
 const MAX_DATA_DIRECTORY_DEPTH: usize = 2;
 const MAX_VERSION_BYTES: u64 = 16;
 
-/// The source from which a volume's files are restored.
 #[derive(Debug)]
 enum RestoreSource {
     Backup(StoredBackup),

@@ -15,7 +15,6 @@ use super::scratch::ScratchDirectoryPurpose;
 use super::tree::VolumeTree;
 use super::{VolumeManager, encoded, marker, refused};
 
-/// The label of a snapshot that names the original volume.
 const SNAPSHOT_OF_LABEL: &str = swarm_domain::labels::SNAPSHOT_OF;
 
 impl VolumeManager {

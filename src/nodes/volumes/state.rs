@@ -28,7 +28,6 @@ pub struct VolumeState {
     pub changes: watch::Sender<u64>,
     /// Counts the requests for a new list, by tasks that create a volume or find one unusable.
     pub checks: watch::Sender<u64>,
-    /// The containers that are paused for copies.
     pub pauses: Arc<ContainerPauses>,
     /// The state of the scheduled backups, by volume.
     pub(crate) backups: watch::Sender<BTreeMap<String, BackupState>>,
@@ -64,6 +63,5 @@ pub trait VolumeHost: Debug + Send + Sync {
     /// Checks a location of backups against the node's policy. Blocks.
     fn permits_backups(&self, path: &str, access: MountAccess) -> Result<(), String>;
 
-    /// Pulls an image that the tasks of an arriving volume need.
     fn pull_image(&self, image: NeededImage) -> BoxFuture<'_, Result<(), swarm_runtime::Error>>;
 }

@@ -62,7 +62,6 @@ pub(super) struct ScannedFile {
     link_count: u64,
 }
 
-/// The directory tree of a volume.
 #[derive(Clone, Debug)]
 pub(super) struct VolumeTree {
     pub(super) root: PathBuf,
@@ -337,7 +336,6 @@ impl VolumeTree {
         options.truncate(false).open(host_path)?.set_len(file.size)
     }
 
-    /// Opens an existing regular file for writing blocks.
     pub(super) fn open_for_writing(&self, path: &[u8]) -> Result<File, VolumeError> {
         let host_path = self.host_path(path)?;
         let opened =

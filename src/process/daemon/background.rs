@@ -26,7 +26,6 @@ use super::settings::Settings;
 
 /// The interval between checks of whether another daemon or supervisor has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The backoff between restarts of a failing daemon.
 const RESTART_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(POLL_INTERVAL, Duration::from_secs(10));
 /// How long the daemon must run before its restart backoff is reset.
@@ -39,7 +38,6 @@ const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a supervisor waits for another supervisor or daemon to exit.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The path of the log file of a daemon in the background.
 pub(super) fn log_path(settings: &Settings) -> PathBuf {
     settings.state_dir.join("daemon.log")
 }

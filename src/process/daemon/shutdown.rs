@@ -16,7 +16,6 @@ const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long systemd waits for the daemon after each request for more time.
 const STOP_EXTENSION: Duration = Duration::from_secs(60);
 
-/// Waits for the signal that stops the daemon.
 pub(super) async fn wait(env: &Env) -> anyhow::Result<ShutdownKind> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -10,10 +10,8 @@ use tracing_subscriber::filter::ParseError;
 const DEPENDENCY_LOG_FILTER: &str = "openraft=error,sled=warn,h2=warn,hyper=warn,tonic=warn,tower=warn,rustls=warn,\
                      hickory_server=error,hickory_proto=error,hickory_net=error,netlink_proto=error,netlink_packet_route=error,bollard=warn";
 
-/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LogFormat {
-    /// Plain text for people.
     Text,
     /// One JSON object per line, for programs.
     Json,

@@ -302,7 +302,6 @@ fn choose(host: &[HostAddress]) -> Result<IpAddr, AddressError> {
     }
 }
 
-/// Formats addresses for an error message.
 fn format_addresses<'a>(addresses: impl IntoIterator<Item = &'a HostAddress>) -> String {
     let each: Vec<_> = addresses
         .into_iter()

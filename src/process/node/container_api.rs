@@ -47,7 +47,6 @@ const REPLACEMENT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const OPEN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Serves the API sockets that are mounted into containers on this node.
 #[derive(Clone, Debug)]
 pub struct ContainerApiSockets {
     /// The node whose services and tasks determine which sockets are open.
@@ -259,7 +258,6 @@ impl ContainerApiSockets {
     }
 }
 
-/// Returns the sockets of the roles that services request.
 fn sockets_of_services(store: &Store) -> BTreeSet<SocketKind> {
     let view = store.view();
     let roles = view.services_with(SpecFeature::ApiSocket).filter_map(|(_, it)| it.spec.api_role());

@@ -95,7 +95,6 @@ impl Keyring {
         }
     }
 
-    /// The node's certificate and private key.
     pub(super) fn certificates(&self) -> CertificateDir {
         self.certificates.clone()
     }

@@ -51,7 +51,6 @@ pub(super) struct ManagerDependencies {
     pub(super) local: watch::Sender<LocalNodeInfo>,
 }
 
-/// The running manager components of a node.
 #[derive(Debug)]
 pub(super) struct RunningManager {
     raft: swarm_raft::RaftMemberHandle,

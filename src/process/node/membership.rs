@@ -91,7 +91,6 @@ pub(super) struct RunningNode {
 }
 
 impl RunningNode {
-    /// The managers' addresses that this node currently has.
     pub(super) fn managers(&self) -> Vec<SocketAddr> {
         let record = || self.record.managers.clone();
         self.worker.as_ref().map_or_else(record, |worker| {
@@ -261,7 +260,6 @@ impl NodeHandle {
         Ok(())
     }
 
-    /// Starts the worker components.
     pub(super) async fn start_worker(
         &self,
         record: &MembershipRecord,

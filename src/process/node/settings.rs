@@ -14,14 +14,11 @@ use swarm_runtime::spec::csi_directory;
 /// The TCP port between nodes (IANA: "docker swarm").
 pub const NODE_PORT: u16 = 2377;
 
-/// The schedule of the backups that this manager writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSchedule {
     /// The interval between two backups.
     pub every: Duration,
-    /// The directory of the backup files.
     pub directory: PathBuf,
-    /// The file that contains the passphrase.
     pub passphrase_file: PathBuf,
     /// How many backups are kept.
     pub keep: usize,
@@ -33,11 +30,8 @@ pub struct NodeSettings {
     pub state_dir: PathBuf,
     /// The directory of sockets and of running tasks' files.
     pub run_dir: PathBuf,
-    /// The path of the API's socket.
     pub socket: PathBuf,
-    /// The path of the Docker Engine's socket.
     pub engine: PathBuf,
-    /// The port of the DNS server.
     pub dns_port: u16,
     /// The name servers for names outside the cluster; those of the host's resolv.conf if absent.
     pub upstream_dns: Option<Vec<SocketAddr>>,

@@ -29,7 +29,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay between attempts to open the DNS server's port.
 const DNS_BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The running worker components of a node.
 #[derive(Debug)]
 pub(super) struct RunningWorker {
     agent: swarm_agent::AgentHandle,
@@ -134,7 +133,6 @@ impl RunningWorker {
         Ok(Self { agent, overlay, scope, env, run_dir: settings.run_dir })
     }
 
-    /// Watches the role that the managers have assigned to this node.
     pub(super) fn role(&self) -> watch::Receiver<Option<Role>> {
         self.agent.role()
     }
@@ -162,7 +160,6 @@ impl RunningWorker {
         self.agent.clone()
     }
 
-    /// The managers that the node currently has addresses for.
     pub(super) fn managers(&self) -> Vec<(swarm_domain::NodeId, SocketAddr)> {
         self.agent.managers().borrow().clone()
     }

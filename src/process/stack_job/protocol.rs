@@ -48,10 +48,12 @@ pub(super) struct GitJobDeploy {
 pub(super) enum GitJobReport {
     /// The repository could not be read, for the given reason. Nothing was deployed.
     Unreadable(String),
-    /// The branch has this commit at its tip.
     Tip(GitCommit),
     /// The commit was deployed, or has failed with an error.
-    Finished { commit: GitCommit, result: CheckoutDeployResult },
+    Finished {
+        commit: GitCommit,
+        result: CheckoutDeployResult,
+    },
 }
 
 /// Sends a message from a job to the daemon.

@@ -39,7 +39,6 @@ lowSpeedLimit = 1
 lowSpeedTime = 20
 ";
 
-/// The remote repository of a git job.
 pub(super) struct GitRepository<'a> {
     request: &'a GitJobRequest,
 }
@@ -65,7 +64,6 @@ impl<'a> GitRepository<'a> {
         Ok(Self { request })
     }
 
-    /// Returns the commit at the tip of the followed branch.
     pub(super) fn tip(&self) -> Result<GitCommit, String> {
         let reference = self.reference();
         let listed = self.git(&["ls-remote", "--", self.request.spec.url.as_str(), &reference])?;

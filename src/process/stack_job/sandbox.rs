@@ -25,7 +25,6 @@ pub(super) const WORKSPACE_INODES: u64 = 100_000;
 const WORKSPACE: &str = "/tmp";
 /// Git's home directory, with the credentials and the fetched objects. It is removed before the checkout is read.
 pub(super) const GIT_HOME: &str = "/tmp/home";
-/// The directory that becomes the root directory.
 const NEW_ROOT: &str = "/tmp/root";
 /// The directory of the checkout, before the root directory changes.
 pub(super) const CHECKOUT: &str = "/tmp/root/repository";

@@ -108,7 +108,6 @@ pub struct IssuedCredential {
 pub struct RemoteApiAccessDetails {
     /// The CA certificate that clients must trust, in PEM format.
     pub root: String,
-    /// The IP addresses of the managers.
     pub managers: Vec<String>,
     /// The port of the remote API; 0 if it is disabled.
     pub port: u16,

@@ -39,7 +39,6 @@ pub struct AdmissionWebhookResponse {
     pub kind: AdmissionWebhookKind,
     pub timeout: Nanos,
     pub failure_policy: WebhookFailurePolicy,
-    /// Whether the cluster signs its requests to the webhook.
     pub signed: bool,
     /// The stack that admins may change without a review; empty for none, and for callers other than admins.
     pub exempt_stack: String,

@@ -48,7 +48,6 @@ pub struct AlertDeliveries {
     pub heartbeat: Option<AlertDelivery>,
 }
 
-/// The outcome of a delivery.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AlertDelivery {

@@ -16,7 +16,6 @@ pub struct BackupsResponse {
     pub files: Vec<BackupFileResponse>,
 }
 
-/// The state of a manager's scheduled backups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct BackupSchedule {
@@ -44,7 +43,6 @@ pub struct BackupFileResponse {
     pub error: String,
 }
 
-/// The summary of an intact backup file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct BackupFileSummary {

@@ -11,7 +11,6 @@ pub struct ErrorResponse {
     pub code: Option<ErrorCode>,
 }
 
-/// The kind of an error of the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorCode {

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "Event", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
 pub enum LogEvent {
-    /// A line that a container has written.
     Line(LogLineMessage),
     /// All lines that existed before the request have been sent. Without `follow`, this is the last message.
     BacklogEnd {
@@ -16,15 +15,28 @@ pub enum LogEvent {
         scan_limit: u64,
     },
     /// The logs of the tasks on the named node are missing, because the node does not respond.
-    NodeUnreachable { node: String, message: String },
+    NodeUnreachable {
+        node: String,
+        message: String,
+    },
     /// The named node responds again, and the logs of its tasks continue.
-    NodeReachable { node: String },
+    NodeReachable {
+        node: String,
+    },
     /// The log of the task with this ID, on the named node, could not be read to its end.
-    OutputMissing { task: String, node: String, message: String },
+    OutputMissing {
+        task: String,
+        node: String,
+        message: String,
+    },
     /// The logs of some tasks are missing, because the request selects too many tasks.
-    TooManyTasks { message: String },
+    TooManyTasks {
+        message: String,
+    },
     /// A followed log has no more lines, for the given reason. A client must not reconnect.
-    End { message: String },
+    End {
+        message: String,
+    },
     /// A heartbeat that shows that the connection is alive. Unknown events of later releases are decoded as a heartbeat.
     #[serde(other)]
     Heartbeat,
@@ -46,7 +58,6 @@ pub struct LogLineMessage {
     pub node: String,
     /// The sidecar or init container that wrote the line; empty for the main container.
     pub container: String,
-    /// The output stream to which the line was written.
     pub stream: OutputStreamName,
     /// The text without its line ending. Bytes that are not UTF-8 are replaced with U+FFFD.
     pub text: String,

@@ -16,18 +16,15 @@ pub struct NodeSummary {
     pub id: String,
     pub name: String,
     pub role: Role,
-    /// Whether the node is the Raft leader.
     pub leader: bool,
     /// The node's reachability: `ready`, `down` or `unknown`.
     pub state: String,
     pub availability: Availability,
     pub addr: Option<String>,
-    /// The release of the node's daemon.
     pub release: String,
     /// The number of running tasks on the node that the caller may see.
     pub running_tasks: usize,
     pub capacity: CpuAndMemoryAmounts,
-    /// The resources that the tasks on the node reserve.
     pub reserved: CpuAndMemoryAmounts,
     /// The measured usage of the whole host; `None` if the node did not respond.
     pub used: Option<CpuAndMemoryAmounts>,

@@ -77,7 +77,6 @@ pub struct RouteBackendService {
     pub last_minute: RequestMetrics,
 }
 
-/// The state of a route's TLS certificate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RouteCertificate {
@@ -96,7 +95,6 @@ pub struct RequestMetrics {
     pub requests: u64,
     /// The number of responses in each status class, from 1xx to 5xx.
     pub statuses: [u64; 5],
-    /// A histogram of the response times.
     pub times: [u64; 8],
     pub mean_microseconds: u64,
     /// The 95th percentile of the response times, estimated from the histogram.

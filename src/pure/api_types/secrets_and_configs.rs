@@ -82,11 +82,8 @@ pub enum SecretOrConfigConsumerKind {
     PreviousVersion,
     /// A recorded deployment of a stack refers to the secret or config.
     StackHistory,
-    /// The secret has the credentials for the backups of a volume.
     VolumeBackups,
-    /// The config is the error page of a service's routes.
     ErrorPage,
-    /// The config is the default error page of all routes.
     DefaultErrorPage,
     /// The secret has a valid TLS certificate for a host name of a route.
     Certificate,

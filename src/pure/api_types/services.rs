@@ -56,7 +56,6 @@ pub struct PlacementExplanationResponse {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ApiDisruptionBudget {
-    /// The desired number of replicas.
     pub replicas: u64,
     /// The number of replicas that have a ready task on a reachable node.
     pub available: u64,
@@ -140,7 +139,6 @@ pub struct PlannedTaskMoveRow {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ForwardTarget {
-    /// The name of the task that connections are forwarded to.
     pub name: String,
 }
 

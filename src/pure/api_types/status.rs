@@ -17,7 +17,6 @@ pub struct StatusResponse {
     pub state: String,
     pub role: String,
     pub error: String,
-    /// Whether the container engine is reachable.
     pub engine: bool,
     pub ready: bool,
     /// The reason why the node is not ready.
@@ -75,7 +74,6 @@ pub struct StatusFinding {
     pub text: String,
     /// The name of the affected service.
     pub service: Option<String>,
-    /// The alarm that reports the finding.
     pub alarm: Option<StatusAlarmKey>,
 }
 
@@ -113,7 +111,6 @@ pub struct SelfFencingStatus {
 #[serde(rename_all = "PascalCase")]
 pub struct RaftStatus {
     pub term: u64,
-    /// The address of the Raft leader.
     pub leader: Option<String>,
     pub is_leader: bool,
     /// The data format version of the cluster state that is in use.
@@ -264,7 +261,6 @@ pub struct ClusterStatusHint {
     pub text: String,
 }
 
-/// An active alarm.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StatusAlarm {

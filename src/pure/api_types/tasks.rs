@@ -34,7 +34,6 @@ pub struct TaskDetailsResponse {
     pub addresses: Vec<TaskNetworkAddress>,
     /// The ports that the task publishes on its own node only.
     pub ports: Vec<PortConfig>,
-    /// The devices that are assigned to the task's containers.
     pub devices: Vec<AssignedDevice>,
     /// The task's containers, beginning with the main container.
     pub containers: Vec<TaskContainerSpec>,

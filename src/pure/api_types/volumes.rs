@@ -61,7 +61,6 @@ pub struct VolumeBackupSchedule {
     pub schedule: String,
     /// The time zone of the cron expression; empty for UTC.
     pub time_zone: String,
-    /// The time of the next scheduled backup.
     pub next: Option<String>,
     /// The directory on the volume's node, or the `s3://` URL, that receives the backups.
     pub destination: String,
@@ -79,11 +78,9 @@ pub struct VolumeDetailsResponse {
     pub mounted_by: Vec<VolumeMountingService>,
     /// The backup location in the volume's labels, which is used if a request names none.
     pub labelled_backup_location: Option<String>,
-    /// The backup locations that an admin has set for the volume's stack.
     pub stack_backup_locations: Vec<String>,
     /// The reason why the caller cannot back up the volume to the first of its backup locations.
     pub backup_refusal: Option<String>,
-    /// Whether a backup to the location in the labels needs a passphrase.
     pub backup_needs_passphrase: bool,
     /// The reason why the caller cannot restore or download backups.
     pub restore_refusal: Option<String>,
@@ -293,7 +290,6 @@ pub struct VolumeBackupList {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ListedBackup {
-    /// The name of the backup file.
     pub name: String,
     /// The backup's path or URL, in the form that a restore request accepts.
     pub path: String,
@@ -359,7 +355,6 @@ pub enum VolumeProgressEvent {
         file: String,
         restore_test: Option<RestoreTest>,
     },
-    /// The volume has been copied completely.
     Copied,
     /// The backup file that was selected for restoring the volume.
     Selected {
@@ -384,7 +379,6 @@ pub enum VolumeProgressEvent {
     },
     /// The volume operation succeeded.
     Done,
-    /// The volume operation failed.
     Failed {
         error: String,
     },

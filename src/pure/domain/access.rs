@@ -94,7 +94,6 @@ impl AccessRole {
         }
     }
 
-    /// The highest permission that the role includes.
     const fn permission(self) -> Permission {
         match self {
             Self::Viewer => Permission::Read,
@@ -158,7 +157,6 @@ pub struct Account {
     pub name: String,
     /// Whether this is a service account, used by a program instead of a person.
     pub program: bool,
-    /// Whether an admin has disabled the account.
     pub disabled: bool,
     /// Whether the account was disabled automatically when the cluster was restored or recovered, and no admin has
     /// reviewed it since.
@@ -350,7 +348,6 @@ pub struct AccessSpec {
     /// The CA's private key, in PEM.
     #[serde(with = "hidden")]
     pub root_key: Sensitive,
-    /// The retention limits of the audit log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit: Option<AuditLimits>,
     /// Unknown JSON fields, preserved for forward compatibility.

@@ -46,7 +46,6 @@ pub struct Cluster {
     pub meta: Meta,
     /// The settings of the cluster, as the user wrote them.
     pub spec: ClusterSpec,
-    /// The certificate authority that signs the nodes' certificates.
     pub authority: CertificateAuthority,
     /// Key of the join tokens: a token's secret is HMAC(key, role, generation).
     pub token_key: Sensitive,
@@ -114,7 +113,6 @@ pub struct TrustBundle {
     pub rotation: Option<RootRotation>,
 }
 
-/// A root rotation that is under way.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RootRotation {
     /// The new root CA, which already signs certificates.
@@ -129,7 +127,6 @@ pub struct RootRotation {
 pub struct AddressPool {
     /// First address of the pool.
     pub base: Ipv4Addr,
-    /// Prefix length of the whole pool.
     pub prefix: u8,
     /// Prefix length of each network.
     pub subnet_size: u8,
@@ -141,7 +138,6 @@ pub struct AddressPool {
 pub struct ClusterSpec {
     /// Name of the cluster; always `default` in Docker.
     pub name: String,
-    /// The user-defined labels of the cluster.
     #[serde(deserialize_with = "null_default")]
     pub labels: Labels,
     /// The task history settings.
@@ -164,7 +160,6 @@ pub struct ClusterSpec {
     /// it as an unknown JSON field.
     #[serde(rename = "Policy", skip_serializing_if = "Option::is_none")]
     pub policy: Option<SpecPolicy>,
-    /// Alerts that the user has defined.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alerts: Option<Vec<Alert>>,
     /// The ACME settings for the reverse proxy's certificates; Let's Encrypt if absent. Releases that do not know this

@@ -26,22 +26,18 @@ use super::{ClusterImageId, Meta, NodeId, Timestamp};
 pub struct ClusterImage {
     /// The record's revisions and timestamps.
     pub meta: Meta,
-    /// The repository that the image was pushed to.
     pub repository: ImageRepository,
     /// The digest of the image's index, as [`ImageContent::digest`] computed it for the push.
     pub digest: ContentDigest,
-    /// The tags of the repository that point to this image.
     pub tags: BTreeSet<String>,
     /// The image's configs and layers.
     pub content: ImageContent,
     /// The nodes that have synced all blobs of the image to their disks.
     pub holders: BTreeSet<NodeId>,
-    /// The time of the latest push of this image.
     pub pushed_at: Timestamp,
 }
 
 impl ClusterImage {
-    /// Returns the ID of the record for an image in a repository.
     pub fn id_of(repository: &ImageRepository, digest: ContentDigest) -> ClusterImageId {
         let mut hasher = ContentHasher::default();
         hasher.update(&digest.0);

@@ -150,7 +150,6 @@ pub enum ClusterVolumeOperation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct OperationFailure {
-    /// The operation that has failed.
     pub operation: ClusterVolumeOperation,
     /// The error of the last attempt.
     pub error: CsiError,

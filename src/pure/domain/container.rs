@@ -271,7 +271,6 @@ pub struct DnsConfig {
     pub options: Vec<String>,
 }
 
-/// The address of the engine's embedded DNS server in each container.
 pub const EMBEDDED_DNS_SERVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 #[doc(hidden)]

@@ -69,7 +69,6 @@ pub fn task(number: u8, service: u8) -> Task {
 }
 
 impl Device {
-    /// Creates a CDI device from its qualified name and its device nodes.
     pub fn cdi(qualified_name: &str, host_paths: &[&str]) -> Self {
         let (kind, name) = qualified_name.split_once('=').unwrap();
         let host_paths = host_paths.iter().map(|it| (*it).to_owned()).collect();

@@ -73,7 +73,6 @@ pub struct GitSourceStatus {
     pub deployed: Option<GitCommit>,
 }
 
-/// The reason why a git source is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GitPauseReason {
@@ -237,7 +236,6 @@ impl GitSourceStatus {
         self.completed_check = self.completed_check.max(check);
     }
 
-    /// Records the outcome of the running deployment.
     pub fn record_outcome(&mut self, outcome: FinishedGitDeploy) {
         let Some(running) = self.end_running() else { return };
         if outcome.error.is_none() {

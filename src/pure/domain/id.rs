@@ -220,7 +220,6 @@ ids! {
     ClusterId;
     ClusterVolumeId;
     ConfigId;
-    /// The ID of a cluster network.
     NetworkId;
     /// The ID of a node. It is not a Raft ID, and a machine that leaves and joins again gets a new one.
     NodeId;

@@ -26,7 +26,6 @@ pub const DEFAULT_NETWORK: &str = "swarm";
 
 /// The label that links the engine's bridge network to its cluster network, by ID.
 pub const BRIDGE_LABEL: &str = "com.docker.swarm.network.id";
-/// Prefix of the names of the engine's bridge networks.
 pub const BRIDGE_PREFIX: &str = "swarm-";
 
 /// The option of Docker's overlay driver that encrypts a network between nodes.
@@ -52,7 +51,6 @@ pub const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 pub struct Subnet {
     /// The first address of the IPv4 subnet.
     pub base: Ipv4Addr,
-    /// Prefix length.
     pub prefix: u8,
 }
 
@@ -112,11 +110,9 @@ pub struct Network {
     pub meta: Meta,
     /// The network's name, unique in the cluster.
     pub name: String,
-    /// The user-defined labels of the network.
     pub labels: Labels,
     /// VXLAN network identifier.
     pub vni: u32,
-    /// The subnet from which the network's addresses come.
     pub subnet: Subnet,
     /// The offset in the subnet at which the search for a free address continues (next-fit).
     pub cursor: u64,
@@ -204,7 +200,6 @@ impl Network {
 /// and the name server of the node's tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkNode {
-    /// The overlay network in which the node has this gateway.
     pub network: NetworkId,
     /// The node that this gateway address belongs to.
     pub node: NodeId,

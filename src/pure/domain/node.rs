@@ -102,7 +102,6 @@ impl Node {
         self.description.as_ref().is_some_and(|it| it.tunnel.is_some())
     }
 
-    /// Whether the node's agent has reported that it supports a feature.
     pub fn agent_supports(&self, feature: super::Format) -> bool {
         let reported = self.description.as_ref().and_then(|it| it.agent_format);
         reported.is_some_and(|format| super::Format(format).has(feature))
@@ -128,7 +127,6 @@ impl Node {
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeSpec {
-    /// Optional name of the node.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// Labels that placement constraints can refer to.
@@ -200,7 +198,6 @@ pub struct Description {
     pub platform: Platform,
     /// The CPUs and memory that the node has.
     pub resources: Resources,
-    /// The container engine.
     pub engine: EngineDescription,
     /// Version of the `swarm` program on the node.
     #[serde(rename = "AgentVersion")]
@@ -221,7 +218,6 @@ pub struct Description {
     /// The address at which the node receives VXLAN packets; the node's own address if absent.
     #[serde(rename = "DataPathAddr", skip_serializing_if = "Option::is_none")]
     pub data_path_addr: Option<IpAddr>,
-    /// The named volumes of the engine.
     #[serde(rename = "Volumes", skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<ReportedVolume>,
     /// Whether the agent has yet to list the volumes. Managers do not store this: they keep the previous list.
@@ -267,7 +263,6 @@ pub struct Description {
     /// The CDI devices and named generic resources that the node can give to tasks.
     #[serde(rename = "Devices", skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<Device>,
-    /// The CSI plugins that the node's settings name.
     #[serde(rename = "CSIInfo", skip_serializing_if = "Vec::is_empty")]
     pub csi_plugins: Vec<CsiPluginInfo>,
     /// The cluster volumes that are mounted on the node.
@@ -284,7 +279,6 @@ pub struct Description {
     pub volume_faults: VolumeFaultReport,
 }
 
-/// An alarm that a node reports to the managers.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ReportedAlarm {
@@ -329,7 +323,6 @@ pub type LocalImages = BTreeMap<String, LocalImage>;
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocalImage {
-    /// The engine's id of the image.
     #[serde(rename = "ID")]
     pub id: String,
     /// Whether a task of the service still runs an earlier image of that name.
@@ -357,7 +350,6 @@ pub struct Platform {
     pub os: String,
 }
 
-/// The container engine of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EngineDescription {
@@ -373,7 +365,6 @@ pub struct EngineDescription {
     pub plugins: Vec<Plugin>,
 }
 
-/// A plugin of the engine.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Plugin {

@@ -101,7 +101,6 @@ pub enum RouteConflictKind {
 pub struct Route {
     /// The route's name, unique in the table; used for display and metrics.
     pub name: String,
-    /// The service whose labels define the route.
     pub service: String,
     /// The rule that requests must match.
     pub rule: RouteRule,
@@ -207,7 +206,6 @@ pub struct PoolMember {
 }
 
 impl PoolMember {
-    /// The maximum value of a pool member's traffic share.
     pub const MAX_SHARE: u32 = 1_000_000;
     #[doc(hidden)]
     #[deprecated(note = "use `MAX_SHARE`")]
@@ -255,7 +253,6 @@ pub enum Middleware {
     BasicAuth {
         /// The allowed users as `name:hash` entries, hashed with bcrypt, `$apr1$` or `{SHA}`.
         users: Vec<String>,
-        /// The realm that the browser shows.
         realm: String,
         /// Whether the `Authorization` header is removed before the request is forwarded.
         remove_header: bool,
@@ -308,9 +305,7 @@ pub enum Middleware {
     RateLimit {
         /// The number of requests per period.
         average: u64,
-        /// The period in milliseconds.
         period_ms: u64,
-        /// The maximum burst size.
         burst: u64,
     },
     /// Allows only these IP ranges. Other clients get status 403.
@@ -354,11 +349,9 @@ pub struct ForwardAuth {
     pub is_foreign: bool,
     /// The protocol used to connect to the auth service.
     pub scheme: BackendScheme,
-    /// The port of the auth service's tasks.
     pub port: u16,
     /// The host of the auth URL, as sent in the `Host` header.
     pub host: String,
-    /// The path and query of the auth URL.
     pub path: String,
     /// The headers that are copied from the auth response to the request, replacing the client's; in lower case.
     pub answer_fields: Vec<String>,
@@ -387,7 +380,6 @@ pub struct CorsPolicy {
     pub patterns: Vec<String>,
     /// The allowed methods, separated by commas.
     pub methods: String,
-    /// The allowed request headers.
     pub headers: String,
     /// The response headers that scripts may read.
     pub exposed: String,
@@ -402,9 +394,7 @@ pub struct CorsPolicy {
 /// A problem with a routing label: it is invalid or unsupported.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RouteDiagnostic {
-    /// The service that has the label.
     pub service: String,
-    /// The key of the routing label that has the problem.
     pub label: String,
     /// The problem and how to fix it: one sentence without a full stop.
     pub text: String,

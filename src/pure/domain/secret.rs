@@ -71,7 +71,6 @@ impl Sensitive {
 /// The maximum length of an environment variable's value, in bytes. The kernel allows 128 KiB including the name.
 const MAX_VARIABLE_BYTES: usize = 127 * 1024;
 
-/// The content of a secret as the value of an environment variable.
 pub fn env_value(content: &[u8]) -> Result<&str, &'static str> {
     if content.len() > MAX_VARIABLE_BYTES {
         return Err("is too long for a variable (127 KiB): use a file");
@@ -99,7 +98,6 @@ pub struct Secret {
     pub meta: Meta,
     /// The secret's name and labels.
     pub spec: SecretOrConfigSpec,
-    /// The content of the secret.
     pub data: Sensitive,
     /// Present if `swarm secret set` or `x-generate` has given the secret its content.
     pub set_value: Option<SetValue>,
@@ -139,7 +137,6 @@ pub struct Config {
     pub meta: Meta,
     /// The config's name and labels.
     pub spec: SecretOrConfigSpec,
-    /// The content of the config.
     pub data: Arc<[u8]>,
     /// Present if `swarm config set` has given the config its content.
     pub set_value: Option<SetValue>,

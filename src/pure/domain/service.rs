@@ -208,7 +208,6 @@ pub struct LogDriver {
 #[derive(Clone, Debug, PartialEq)]
 pub struct SpecVersion {
     pub service: ServiceId,
-    /// The number of the version within the service.
     pub number: VersionNumber,
     pub spec: Arc<ServiceSpec>,
     /// The host paths that the mounts in this version of the service's spec may resolve to.
@@ -233,7 +232,6 @@ pub struct Service {
     pub meta: Meta,
     /// Name of the service in the current spec, copied here for the unique index.
     pub name: String,
-    /// The current desired version of the spec.
     pub current: VersionNumber,
     /// The version before the current one, to which a rollback returns.
     pub previous: Option<VersionNumber>,
@@ -259,7 +257,6 @@ pub struct Service {
     pub instances: Vec<ExternalInstance>,
     /// The users' commands for individual replicas (slots), such as stop, restart or move.
     pub slot_commands: Vec<ReplicaStopStartCommand>,
-    /// The run history of a cron job.
     pub cron_history: CronJobHistory,
     /// The service's network policy rules that were set through the API, in addition to those in its labels.
     pub rules: Vec<NetworkRule>,
@@ -340,7 +337,6 @@ impl Service {
 pub struct UpdateStatus {
     /// State of the update, named as in Docker.
     pub state: UpdateState,
-    /// The target spec version of the update.
     pub target: VersionNumber,
     /// When the update began.
     pub started_at: Timestamp,
@@ -358,13 +354,11 @@ pub enum UpdateState {
     Updating,
     /// The update stopped after failures and waits for the user.
     Paused,
-    /// The update is done.
     Completed,
     /// The service is returning to the previous spec.
     RollbackStarted,
     /// The rollback stopped after failures.
     RollbackPaused,
-    /// The rollback is done.
     RollbackCompleted,
 }
 

@@ -64,7 +64,6 @@ pub struct Task {
     /// The timestamps and revisions of the task's creation and last changes.
     pub meta: Meta,
     pub service: ServiceId,
-    /// The version of the service's spec that the task runs.
     pub spec: VersionNumber,
     /// The slot that the task fills in its service: a replica number or, in a global service, a node.
     pub slot: Slot,
@@ -80,7 +79,6 @@ pub struct Task {
     pub restarts: CrashLoopState,
     /// The status that was reported last.
     pub status: TaskStatus,
-    /// Whether a user has paused the task's container.
     pub paused: bool,
     /// Why the cluster has taken the task off its node; `None` if the task was not evicted.
     pub eviction: Option<EvictionReason>,
@@ -258,7 +256,6 @@ impl CrashLoopState {
     }
 }
 
-/// An address of a task on a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TaskAddress {
     pub network: NetworkId,
@@ -297,7 +294,6 @@ pub enum TaskState {
     Pending,
     /// The scheduler has chosen a node.
     Assigned,
-    /// The node has accepted the task.
     Accepted,
     /// The node fetches the image and prepares the container.
     Preparing,
@@ -388,7 +384,6 @@ impl std::fmt::Display for TaskState {
 /// The status of a task, as its node or the leader reported it last.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct TaskStatus {
-    /// The state that the task has reached.
     pub state: TaskState,
     /// When the state was observed, by the clock of the observer.
     pub at: Timestamp,
@@ -432,7 +427,6 @@ impl TaskStatus {
 
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ContainerStatus {
-    /// The container's id in the engine.
     pub id: String,
     /// Process id on the host; 0 while the container does not run.
     pub pid: i64,

@@ -40,7 +40,6 @@ pub const LABEL_DATA: &str = super::labels::DATA;
 /// directory, or `0`.
 pub const LABEL_WRITABLE: &str = super::labels::WRITABLE;
 
-/// The maximum number of volumes that a node reports.
 pub const MAX_VOLUMES: usize = 1_000;
 #[doc(hidden)]
 #[deprecated(note = "use `MAX_VOLUMES`")]
@@ -73,7 +72,6 @@ pub struct ReportedVolume {
     /// Whose data this copy has, and since when.
     #[serde(skip_serializing_if = "VolumeLineage::is_empty")]
     pub lineage: VolumeLineage,
-    /// The status of the volume's scheduled backups.
     #[serde(skip_serializing_if = "BackupState::is_none")]
     pub backup: BackupState,
     #[serde(skip_serializing_if = "RestoreTestStatus::is_empty")]
@@ -113,13 +111,10 @@ const fn is_never(at: &Timestamp) -> bool {
 /// The reason why a task cannot run on the node that holds its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VolumeNodeUnavailableReason {
-    /// The node was removed from the cluster.
     Removed,
     /// The node has been unreachable since the given time.
     Down(Timestamp),
-    /// The user has drained the node.
     Drained,
-    /// The user has paused the node.
     Paused,
 }
 

@@ -58,7 +58,6 @@ macro_rules! names {
                 match self { $(Self::$name => $word),+ }
             }
 
-            /// Returns the severity of this kind of alarm.
             pub const fn severity(self) -> Severity {
                 match self { $(Self::$name => Severity::$severity),+ }
             }
@@ -149,7 +148,6 @@ names! {
     Alert = "alert", Warning, 0;
     /// The last message or heartbeat of an alert was not delivered.
     AlertUndelivered = "alert-undelivered", Warning, 0;
-    /// The number of managers is even.
     EvenManagers = "even-managers", Warning, 60;
     /// A node's disk is almost full.
     DiskLow = "disk-low", Warning, 60;
@@ -191,7 +189,6 @@ names! {
     RotationStuck = "rotation-stuck", Warning, 600;
 }
 
-/// The message for a node that was removed from the swarm while it was running.
 pub const REMOVED: &str = "this node was removed from the swarm but its containers are still running: run `swarm \
      leave --force` here to stop them; then it can join again";
 
@@ -270,7 +267,6 @@ fn engine_swarm_mode_text(local: &LocalNodeStatus) -> String {
     )
 }
 
-/// Returns the alarms that follow from this node's local status.
 pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     let HealthInputs { local, now, .. } = facts;
     let mut found = Vec::new();

@@ -30,7 +30,6 @@ const MAX_FIRING: usize = 200;
 pub struct UsageSample {
     /// The usage of each node; nodes that do not respond are omitted.
     pub nodes: BTreeMap<NodeId, NodeUsage>,
-    /// The measured load of each service.
     pub services: BTreeMap<ServiceId, ServiceUsage>,
 }
 

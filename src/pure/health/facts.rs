@@ -27,13 +27,9 @@ pub enum NodeLifecyclePhase {
     /// The node is not part of a swarm.
     #[default]
     Outside,
-    /// The node's daemon has just started.
     Starting,
-    /// The node is joining a swarm.
     Joining,
-    /// The node runs as a worker.
     Worker,
-    /// The node runs as a manager.
     Manager,
     /// A manager that waits for its unlock key.
     Locked,
@@ -82,9 +78,7 @@ impl CertificateValidity {
 pub struct LocalNodeStatus {
     /// The node's ID, once it has joined.
     pub node: Option<NodeId>,
-    /// The address at which other nodes reach this node.
     pub addr: Option<IpAddr>,
-    /// The node's host name.
     pub name: String,
     /// The node's role (manager or worker), or its phase of membership, such as joining or locked.
     pub phase: NodeLifecyclePhase,
@@ -107,7 +101,6 @@ pub struct LocalNodeStatus {
     pub degraded: String,
     /// Why the node's reverse proxy serves no requests although there are routes.
     pub proxy_error: Option<String>,
-    /// Whether the node's engine is in Docker's own swarm mode.
     pub is_engine_in_swarm_mode: bool,
     /// Free space for a manager's Raft log.
     pub log_disk: Option<RaftLogDiskSpace>,

@@ -55,7 +55,6 @@ pub struct Finding {
     pub text: String,
     /// The name of the affected service.
     pub service: Option<String>,
-    /// The alarm that reports the finding.
     pub alarm: Option<Alarm>,
 }
 
@@ -85,7 +84,6 @@ pub enum Risk {
     Safe,
     /// The cluster continues with an earlier state of some data.
     LosesRecentWrites,
-    /// A node is removed from the cluster.
     RemovesNode,
     /// A service continues without its data.
     AbandonsData,

@@ -60,7 +60,6 @@ pub struct DataFormatUpgrade {
 pub struct DataFormatUpgradeBlocker {
     /// The name of the manager that blocks the data format upgrade.
     pub node: String,
-    /// The node ID of the manager that blocks the data format upgrade.
     pub id: NodeId,
     /// The newest data format version that the manager supports; `None` if the manager does not respond.
     pub supported: Option<Format>,
@@ -75,7 +74,6 @@ pub struct ClusterSummary {
     pub managers_reachable: usize,
     /// The number of managers needed for a quorum.
     pub quorum: usize,
-    /// The total number of nodes in the cluster.
     pub nodes: usize,
     /// The number of nodes that are reachable and can run tasks.
     pub ready: usize,
@@ -326,7 +324,6 @@ pub fn node_state(node: &Node) -> &'static str {
     }
 }
 
-/// Returns the name of the node that a Raft member belongs to.
 pub fn member_name(state: &State, member: RaftId) -> Option<String> {
     let is_it = |node: &Node| node.manager.is_some_and(|it| it.raft_id == member);
     let node = state.nodes.values().find(|node| is_it(node))?;

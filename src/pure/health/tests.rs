@@ -25,7 +25,6 @@ pub(crate) fn at(seconds: u64) -> Timestamp {
     Timestamp(seconds * 1_000_000_000)
 }
 
-/// The local status of a healthy manager.
 pub(crate) fn healthy_status() -> LocalNodeStatus {
     LocalNodeStatus {
         node: Some(node_id(1)),

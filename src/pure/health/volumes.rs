@@ -74,9 +74,7 @@ pub enum VolumeState {
     Down,
     /// The volume vanished from its node.
     Missing,
-    /// The user has detached the volume from its service.
     Detached,
-    /// The volume's node is drained.
     Drained,
     /// The data is on a network share or device that other nodes can also reach.
     Share,

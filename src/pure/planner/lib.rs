@@ -80,9 +80,7 @@ pub struct LeaderObservations {
     /// The time at which this leader's IP address changed; zero if it has not changed since this manager became the
     /// leader.
     pub moved_at: Timestamp,
-    /// The leases of the nodes whose heartbeats this leader has received.
     pub leases: BTreeMap<NodeId, NodeLivenessLease>,
-    /// The current Raft group.
     pub raft: RaftMembers,
     /// The cluster's timeouts and intervals.
     pub timing: Timing,
@@ -109,7 +107,6 @@ pub enum TermStart {
 /// The load of all tasks of a service together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct ServiceResourceLoad {
-    /// The current load.
     pub load: ServiceUsage,
     /// If an autoscaled service has more replicas than its load requires: the time since which that has been so, and the
     /// number of replicas that would have been sufficient.
@@ -171,7 +168,6 @@ pub enum RaftMembershipOrLeaderChange {
         /// The node ID of the manager to add as a Raft learner.
         node: NodeId,
     },
-    /// Promote a learner to voter.
     Promote {
         /// The Raft ID of the learner to promote to voter.
         raft_id: RaftId,
@@ -347,7 +343,6 @@ fn run(mut pass: PlanningPass<'_>, dirty: &ObjectsToReplan) -> Option<Plan> {
     Some(pass.finish(plans))
 }
 
-/// Decides which tasks a service should have.
 fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     // A rollback changes the desired spec, so all steps run once more. A rollback is never rolled back itself, so the
     // loop ends.

@@ -461,7 +461,6 @@ impl ChangeBatches {
     }
 }
 
-/// The keys of the gateways that a task needs.
 fn gateway_keys(task: &Task) -> impl Iterator<Item = (NetworkId, NodeId)> {
     task.addresses.iter().filter_map(|it| Some((it.network, task.node?)))
 }

@@ -33,7 +33,6 @@ const STATUS_MESSAGE_CAPACITY: usize = 32;
 pub(super) struct ServicePlan {
     pub(super) service: Arc<Service>,
     pub(super) service_touched: bool,
-    /// The service's current desired spec.
     pub(super) spec: Arc<ServiceSpec>,
     pub(super) members: Vec<PlannedTask>,
     /// The reason why the service's new tasks cannot start on any node.

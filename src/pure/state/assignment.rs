@@ -42,7 +42,6 @@ pub struct Assignments {
     shared: NetworkWideAssignments,
 }
 
-/// Computes a node's assignments.
 pub fn for_node(node: NodeId, index: &AssignmentIndex) -> Assignments {
     Assignments::new(node, Arc::new(own(index, node)), index)
 }

@@ -32,7 +32,6 @@ impl State {
         is_overdue.then_some(last + 1..=self.last_record()?.number)
     }
 
-    /// Adds a record to the audit log.
     pub(super) fn record(&mut self, text: &str) {
         let last = self.last_record();
         let number = last.map_or(1, |last| last.number + 1);

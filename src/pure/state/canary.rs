@@ -26,9 +26,7 @@ pub(super) fn index_key(version: &SpecVersion) -> Option<CanaryVersionKey> {
 
 #[derive(Clone, Debug)]
 pub struct PrimaryService<'a> {
-    /// The primary service's record.
     pub service: &'a Arc<Service>,
-    /// The primary service's current spec.
     pub spec: &'a ServiceSpec,
 }
 

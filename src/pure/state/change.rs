@@ -42,7 +42,6 @@ pub enum Change {
     },
     /// Removes an object. Removing an object that does not exist succeeds.
     Delete {
-        /// The key of the cluster state object to delete.
         key: ObjectKey,
         /// The condition that the stored object must meet for the deletion to be applied.
         expect: Precondition,
@@ -54,14 +53,11 @@ pub enum Change {
         task: TaskId,
         /// The node whose agent reports the task's status.
         node: NodeId,
-        /// The status that the agent reports.
         status: Box<TaskStatus>,
     },
     /// A node's description of itself at the start of a session.
     ReportNode {
-        /// The node that reports its description.
         node: NodeId,
-        /// The node's description of itself.
         description: Box<Description>,
         /// The IP address at which the other nodes reach the reporting node.
         addr: std::net::IpAddr,
@@ -101,7 +97,6 @@ pub enum Object {
     Cluster(Arc<Cluster>),
     Node(Arc<Node>),
     Service(Arc<Service>),
-    /// One version of a service's spec.
     SpecVersion(Arc<SpecVersion>),
     Task(Arc<Task>),
     Network(Arc<Network>),
@@ -113,7 +108,6 @@ pub enum Object {
     Config(Arc<Config>),
     /// A volume claim, which records the node that holds a service's volume.
     Claim(Arc<VolumeClaim>),
-    /// The record of an image that the cluster stores.
     ClusterImage(Arc<ClusterImage>),
     /// A volume of a CSI plugin.
     ClusterVolume(Arc<ClusterVolume>),
@@ -134,7 +128,6 @@ pub enum ObjectKey {
     SpecVersion(ServiceId, VersionNumber),
     Task(TaskId),
     Network(NetworkId),
-    /// The key of a node's membership in an overlay network.
     NetworkNode(NetworkId, NodeId),
     /// The key of the record that a stack follows a git repository.
     GitSource(GitSourceId),
@@ -142,7 +135,6 @@ pub enum ObjectKey {
     Config(ConfigId),
     /// A volume claim, which records the node that holds a service's volume.
     Claim(ClaimId),
-    /// The key of the record of a cluster image.
     ClusterImage(ClusterImageId),
     ClusterVolume(ClusterVolumeId),
     Stack(StackId),
@@ -153,7 +145,6 @@ pub enum ObjectKey {
 }
 
 impl Object {
-    /// The key under which the object is kept.
     pub fn key(&self) -> ObjectKey {
         match self {
             Self::Cluster(_) => ObjectKey::Cluster,
@@ -219,7 +210,6 @@ pub enum Rejection {
         "the cluster has {max} managers already, which is the most it may have: more would make it slower, not safer; join as a worker, or demote a manager first"
     )]
     TooManyManagers { max: usize },
-    /// An invariant of the state would be broken.
     #[error("{rule}")]
     Broken { rule: String },
 }

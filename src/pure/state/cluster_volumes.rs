@@ -61,7 +61,6 @@ impl State {
         Some((volume, volume.status.snapshots.get(&reference.snapshot)?))
     }
 
-    /// Returns the cluster volumes that can satisfy a request.
     pub fn cluster_volumes_for<'a>(
         &'a self,
         request: &'a ClusterVolumeRequest,

@@ -92,7 +92,6 @@ pub struct State {
     pub configs: Table<ConfigId, Config>,
     /// The volume claims, which record the nodes that hold the volumes of services.
     pub claims: Table<ClaimId, VolumeClaim>,
-    /// The records of the images that the cluster stores.
     pub cluster_images: Table<ClusterImageId, ClusterImage>,
     /// The volumes of CSI plugins, by ID.
     pub cluster_volumes: Table<ClusterVolumeId, ClusterVolume>,
@@ -102,7 +101,6 @@ pub struct State {
     pub stack_contents: Table<(StackId, StackContentId), StackContent>,
     /// The newest records of the audit log, by number, without gaps.
     pub audit: Table<u64, AuditRecord>,
-    /// An index of the nodes that have a manager status.
     manager_nodes: Table<NodeId, Node>,
     /// An index of the nodes that are down.
     unreachable_nodes: Table<NodeId, ()>,

@@ -18,11 +18,8 @@ use crate::scheduling::affinity::ServiceAffinity;
 pub enum SpecFeature {
     /// A constraint on other services, or a negative priority.
     Affinity,
-    /// The API socket in the service's containers.
     ApiSocket,
-    /// Labels that define routes.
     Routes,
-    /// An image of Traefik.
     Traefik,
 }
 

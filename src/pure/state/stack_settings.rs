@@ -27,7 +27,6 @@ impl State {
         })
     }
 
-    /// Returns the mask for the variables of a stack and of its git source.
     pub fn variable_mask(&self, stack: &str) -> VariableMask {
         let stored = self.stack_named(stack).into_iter().flat_map(|it| &it.variables.0);
         let of_git = self.git_source(stack).into_iter().flat_map(|it| &it.spec.variables);

@@ -246,7 +246,6 @@ impl State {
         sum
     }
 
-    /// The nodes that take part in a network.
     pub fn nodes_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<NetworkNode>> {
         let first = (network, NodeId::MIN);
         let last = (network, NodeId::MAX);

@@ -35,7 +35,6 @@ type EvalResult<T> = Result<T, TemplateError>;
 type Functions<'a> = &'a dyn Fn(&str, &[Value]) -> Option<EvalResult<Value>>;
 
 impl Template {
-    /// Evaluates the template.
     pub fn render(&self, data: &Value, absent: MissingFieldBehavior) -> EvalResult<String> {
         self.render_with(data, absent, &|_, _| None)
     }

@@ -14,14 +14,11 @@ pub use eval::ELSE;
 pub use eval::{MissingFieldBehavior, OMITTED};
 pub use functions::capital;
 
-/// A parsed template.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Template(Vec<TemplateNode>);
 
-/// A part of a template.
 #[derive(Clone, Debug, PartialEq)]
 enum TemplateNode {
-    /// Literal text.
     Text(String),
     Print(TemplatePipeline),
     /// `{{$x := …}}`: the variable's name and value.

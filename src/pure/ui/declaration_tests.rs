@@ -22,7 +22,6 @@ export type OneOf<T, All = T> = T extends unknown
 
 /// The macros of `domain` that define types whose JSON is a string.
 const STRING_MACROS: [&str; 2] = ["ids", "validated_text"];
-/// The serde attributes that the generator translates.
 const TRANSLATED_ATTRIBUTES: [&str; 10] = [
     "content",
     "flatten",

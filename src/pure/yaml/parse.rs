@@ -45,7 +45,6 @@ pub struct ParsedYamlFile<A> {
     pub errors: Vec<(SourcePosition, String)>,
 }
 
-/// An error that stops the parsing of a file.
 enum ParseError {
     /// The file is not valid YAML.
     Syntax(SourcePosition, String),
@@ -57,7 +56,6 @@ enum ParseError {
 struct UnclosedCollection<A> {
     node: YamlNode<A>,
     anchor: usize,
-    /// The key whose value is parsed next.
     key: Option<(String, SourcePosition)>,
     /// The mappings that the YAML merge key (`<<`) merges into this mapping, in order.
     merged: Vec<YamlNode<A>>,

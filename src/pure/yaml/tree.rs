@@ -28,7 +28,6 @@ pub struct YamlNode<A> {
     pub annotation: Option<Box<A>>,
 }
 
-/// The value of a YAML node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum YamlValue<A> {
     /// An absent value, `~` or `null`.
@@ -60,7 +59,6 @@ pub struct MappingEntry<A> {
 /// How a value is merged with that of an earlier file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum YamlMergeMode {
-    /// The two values are merged.
     #[default]
     Merge,
     /// The YAML tag `!override`: the value replaces the value from earlier Compose files instead of being merged with it.
@@ -87,7 +85,6 @@ impl<A> YamlNode<A> {
         Self { position, value, merge_mode: YamlMergeMode::Merge, annotation: None }
     }
 
-    /// The text of a scalar.
     pub fn text(&self) -> Option<&str> {
         match &self.value {
             YamlValue::Text { text, .. } => Some(text),

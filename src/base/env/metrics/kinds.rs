@@ -18,7 +18,6 @@ pub(super) const BOUNDS_MICROS: [u64; 14] = [
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Adds one.
     pub fn inc(&self) {
         self.add(1);
     }
@@ -50,7 +49,6 @@ impl Gauge {
     }
 }
 
-/// A Prometheus histogram of durations.
 #[derive(Debug, Default)]
 pub struct Histogram {
     /// The number of durations in each bucket; the last bucket has those above all bounds.
@@ -59,7 +57,6 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Records a duration in the histogram.
     pub fn observe(&self, time: Duration) {
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let index = BOUNDS_MICROS.partition_point(|bound| *bound < micros);
@@ -86,7 +83,6 @@ impl Histogram {
 
 /// A metric label with a fixed set of values, so that a metric family has a known number of series.
 pub trait MetricLabel: Copy + Debug + 'static {
-    /// The label's name.
     const KEY: &'static str;
     const ALL: &'static [Self];
     /// The text of a value on the metrics page.

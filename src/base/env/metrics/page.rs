@@ -4,7 +4,6 @@ use std::fmt::{Display, Write as _};
 
 use super::kinds::{BOUNDS_MICROS, Counter, Gauge, Histogram, MetricFamily, MetricLabel};
 
-/// A metrics page that is being written.
 #[derive(Debug, Default)]
 pub struct MetricsPage {
     text: String,
@@ -14,7 +13,6 @@ impl MetricsPage {
     /// The HTTP media type of the Prometheus text exposition format.
     pub const MEDIA_TYPE: &'static str = "text/plain; version=0.0.4; charset=utf-8";
 
-    /// The text of the finished page.
     pub fn text(self) -> String {
         self.text
     }

@@ -20,9 +20,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::{AddressOverrides, ConnectionState, TrafficClass};
 
-/// The timeout of a TCP connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// The timeout of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(2_000);
 /// The same for sessions and for Raft, which may be queued behind thousands of agents, and would start at the end again.
 pub(crate) const QUEUED_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(7);

@@ -14,7 +14,6 @@ use crate::{DecodeError, types};
 
 /// The maximum size of a slice: tonic sends its buffer when it holds this much.
 pub const SLICE_BYTES: usize = 32 << 10;
-/// The maximum size of a sliced diff.
 const MAX_DIFF_BYTES: usize = 128 << 20;
 
 /// The part of an encoded diff that is not sent yet. It refers to buffers that all sessions share.
@@ -34,7 +33,6 @@ impl DiffSlicer {
         self.0.is_empty()
     }
 
-    /// Takes the next slice.
     pub fn take(&mut self) -> AssignmentSlice {
         let mut data = Vec::with_capacity(SLICE_BYTES);
         while let Some(part) = self.0.front_mut().filter(|_| data.len() < SLICE_BYTES) {

@@ -42,7 +42,6 @@ pub(super) struct DashboardProxy {
 }
 
 impl DashboardProxy {
-    /// Handles a request from the browser.
     pub(super) async fn handle(&self, request: Request<Incoming>) -> Response<ResponseBody> {
         let (parts, body) = request.into_parts();
         let mut response = match self.session.decide(&parts) {

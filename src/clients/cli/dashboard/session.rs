@@ -26,10 +26,12 @@ pub(super) struct DashboardSession {
 /// What to do with a browser's request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RequestDecision {
-    /// Forward the request to the daemon.
     Forward,
     /// Redirect the browser to a path, and set the session cookie if one is given.
-    Redirect { location: String, cookie: Option<String> },
+    Redirect {
+        location: String,
+        cookie: Option<String>,
+    },
     /// Respond with this status and error message.
     Refuse(StatusCode, &'static str),
 }

@@ -15,12 +15,10 @@ use crate::command_context::CommandContext;
 use crate::os::{self, MonotonicInstant};
 use crate::swarm::admin::{JoinRole, print_join_command};
 
-/// Promotes nodes to managers.
 pub(super) async fn promote(ctx: &mut CommandContext, names: &[String]) -> anyhow::Result<()> {
     change_role(ctx, names, Role::Manager).await
 }
 
-/// Demotes managers to workers.
 pub(super) async fn demote(ctx: &mut CommandContext, names: &[String]) -> anyhow::Result<()> {
     let names = demotion_order(&ctx.client, names).await?;
     change_role(ctx, &names, Role::Worker).await

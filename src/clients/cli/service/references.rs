@@ -76,7 +76,6 @@ pub(super) fn check_unique_targets(
     Ok(())
 }
 
-/// Parses an object ID from a response of the daemon.
 pub(super) fn parse_id<T: std::str::FromStr>(text: &str) -> anyhow::Result<T>
 where
     T::Err: std::error::Error + Send + Sync + 'static,

@@ -54,7 +54,6 @@ impl TableLayout {
         self.parse(format.unwrap_or("table")).map(drop)
     }
 
-    /// Returns rows as text in the format that the user has requested.
     pub(crate) fn text(
         &self,
         format: Option<&str>,

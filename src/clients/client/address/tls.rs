@@ -26,7 +26,6 @@ use crate::address::host_and_port;
 use crate::docker_config::TCP_SCHEME;
 use crate::os;
 
-/// The default port of the managers' remote API.
 pub const DEFAULT_API_PORT: u16 = 2376;
 /// How long a connection attempt runs alone before the next address is also tried (RFC 8305).
 const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);

@@ -49,7 +49,6 @@ struct CapabilityType {
     number: i32,
 }
 
-/// A connection to the socket of a managed CSI plugin.
 #[derive(Debug)]
 pub struct CsiConnection(GrpcConnection);
 

@@ -20,12 +20,10 @@ use crate::{
 /// The response header that describes a path in a container, as JSON in Base64.
 const PATH_STAT_HEADER: &str = "x-docker-container-path-stat";
 
-/// A path in the file system of a container.
 #[derive(Clone, Copy, Debug)]
 pub struct ContainerPath<'a> {
     /// The container's name or ID.
     pub container: &'a str,
-    /// The path inside the container.
     pub path: &'a str,
 }
 

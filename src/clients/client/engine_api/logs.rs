@@ -9,7 +9,6 @@ pub enum LogSourceKind {
     Task,
 }
 
-/// The query parameters of a request for logs.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "one per query parameter")]
 pub struct LogQuery {

@@ -14,7 +14,6 @@ use swarm_api_types::stacks::git_sources::{
 use swarm_domain::git_source::{GitPauseReason, GitSourceSpec};
 use swarm_manifest::BuildSpec;
 
-use crate::stack::build::cluster_builder::context::BuildContextFiles;
 use crate::{ApiError, ApiPath, Client, parse_error_response};
 
 /// The number of bytes of a build context that are sent at a time.
@@ -26,7 +25,6 @@ pub(crate) struct ClusterBuildRequest<'a> {
     pub(crate) stack: &'a str,
     /// The processor architecture of the image, such as `amd64`.
     pub(crate) architecture: &'a str,
-    /// The name of the Dockerfile in the context.
     pub(crate) dockerfile: &'a str,
     pub(crate) spec: &'a BuildSpec,
     pub(crate) builder: BuilderKind,
@@ -37,7 +35,6 @@ pub(crate) struct ClusterBuildRequest<'a> {
 /// The response to a build request that has not failed on a node.
 #[derive(Debug)]
 pub(crate) enum ClusterBuildResponse {
-    /// The archive of the image.
     Image(Incoming),
     /// No node is left that could build, for this reason.
     NoBuilder(String),
@@ -177,19 +174,10 @@ impl Client {
     }
 }
 
-/// The builders of an engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BuilderKind {
     /// The builder that obeys resource limits, and that every stack may use.
     Classic,
     /// The builder with a cache and the current Dockerfile syntax, which an admin must allow.
     BuildKit,
-}
-
-impl BuilderKind {
-    /// Returns the builder that a build needs at least.
-    pub(crate) fn needed_for(spec: &BuildSpec) -> anyhow::Result<Self> {
-        let is_needed = BuildContextFiles::of(spec, Self::BuildKit)?.needs_buildkit();
-        Ok(if is_needed { Self::BuildKit } else { Self::Classic })
-    }
 }

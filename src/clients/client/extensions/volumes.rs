@@ -11,7 +11,6 @@ use swarm_domain::text::base64;
 use crate::filters::FilterArgs;
 use crate::{ApiPath, Client, ResponseStream};
 
-/// A volume's name and the node that has it.
 #[derive(Clone, Copy, Debug)]
 pub struct VolumeOnNode<'a> {
     /// The name or ID of the node that has the volume; empty to let the manager find that node.

@@ -16,7 +16,6 @@ use crate::reply;
 
 /// The maximum number of a service's replicas (slots) that get their own line in the progress display.
 const MAX_DISPLAYED_SLOTS: usize = 20;
-/// The number of steps in a progress bar.
 pub(crate) const BAR_STEPS: u32 = 9;
 
 /// The progress of a service towards its desired state: how many of its replicas (slots) have converged, and the state of

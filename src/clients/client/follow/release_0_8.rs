@@ -30,7 +30,6 @@ const ROUTE_CHECK_PERIOD: Duration = Duration::from_secs(3);
 const ROUTE_START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many tasks per replica may exit with status 0 and be restarted before a wait for the service fails.
 const MAX_EARLY_EXITS: usize = 3;
-/// The prefix of the daemon's message for a completed rollback.
 const ROLLBACK_COMPLETED_PREFIX: &str = "rollback completed: ";
 
 /// The cause of a failure, and its message.

@@ -13,7 +13,6 @@ const MAX_DOCUMENT_BYTES: u64 = 4 << 20;
 const MAX_TOTAL_BYTES: usize = 64 << 20;
 /// The maximum number of references from an image's ID to its config: two indexes and a manifest.
 const MAX_DEPTH: usize = 3;
-/// The maximum number of entries of an index that are followed.
 const MAX_INDEX_ENTRIES: usize = 256;
 
 /// The fields of an OCI index, manifest or image config that a push needs. Each kind has only some of them.

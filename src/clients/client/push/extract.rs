@@ -116,7 +116,6 @@ impl BlobExtractor {
         })
     }
 
-    /// Returns the blobs that are available so far.
     pub(super) fn into_available(self) -> AvailableBlobs {
         self.available
     }

@@ -21,7 +21,6 @@ use super::spool::{SpooledBlob, on_thread};
 use super::{AvailableBlobs, EngineExport, ImageOrigin, SourceImage};
 use crate::os;
 
-/// The environment variable that names the Docker context for builds and pushes.
 const CONTEXT_VARIABLE: &str = "SWARM_DOCKER_CONTEXT";
 /// The Docker contexts that are tried, in this order, if Docker's client points at a swarm.
 const FALLBACK_CONTEXTS: [&str; 2] = ["default", "desktop-linux"];

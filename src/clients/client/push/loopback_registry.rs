@@ -44,7 +44,6 @@ impl LoopbackRegistry {
         Ok(Self { address: listener.local_addr()?, listener, known, received: Mutex::default() })
     }
 
-    /// Returns the name under which an image is pushed to this registry.
     pub(super) fn image_name(&self) -> String {
         format!("{}/{REPOSITORY}", self.address)
     }

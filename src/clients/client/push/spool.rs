@@ -73,7 +73,6 @@ impl SpoolFile {
         SpoolWriter { start: self.length, spool: self, hasher: ContentHasher::default() }
     }
 
-    /// Appends an image config.
     pub(super) fn append_config(&mut self, config: &[u8]) -> io::Result<SpooledBlob> {
         let mut writer = self.append();
         writer.write_all(config)?;

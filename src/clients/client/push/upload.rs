@@ -36,7 +36,6 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The maximum number of retries in a row that make no progress. Their delays add up to about 30 s.
 const MAX_RETRIES: u32 = 7;
-/// The interval at which progress is reported.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]

@@ -4,7 +4,6 @@ use serde::Deserialize;
 
 use super::PortStatus;
 
-/// The state of a task.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiTaskStatus {

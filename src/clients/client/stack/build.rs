@@ -3,7 +3,7 @@
 //! All images are built before any is pushed, and all of this happens before the deployment is planned. A failure therefore
 //! changes nothing that runs.
 
-pub(crate) mod cluster_builder;
+mod cluster_builder;
 mod docker_builder;
 mod output;
 pub mod platforms;

@@ -10,7 +10,6 @@ use swarm_manifest::Stack;
 
 use super::plan::{DeployedStackState, DesiredStackObject, ObjectKind, PlanAction, PlanStep};
 
-/// Returns a step for each cluster volume that the stack's files define.
 pub(super) fn steps(stack: &Stack, present: &DeployedStackState) -> Vec<PlanStep> {
     let step = |spec: &ClusterVolumeSpec| {
         let existing = present.cluster_volumes.iter().find(|it| it.name == spec.name);

@@ -168,7 +168,6 @@ fn print_notes(
     Ok(())
 }
 
-/// The state of a deployment in progress.
 struct DeploymentInProgress<'a> {
     recorder: &'a DeployRecorder,
     versions: DeployedVersions,

@@ -21,7 +21,6 @@ pub(super) struct ExternalValues {
     /// The names in the cluster by the names in the files.
     pub(super) names: BTreeMap<String, String>,
     pub(super) steps: Vec<PlanStep>,
-    /// A message for each object that is missing.
     pub(super) missing: Vec<String>,
     /// The names within the stack under which the missing objects can be set. Wildcards are left out.
     pub(super) missing_names: Vec<String>,

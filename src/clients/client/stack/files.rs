@@ -40,7 +40,6 @@ pub struct StackFiles {
 #[derive(Debug)]
 pub struct MergedStackFiles {
     pub yaml: String,
-    /// The same content as JSON.
     pub json: serde_json::Value,
 }
 
@@ -198,7 +197,6 @@ impl StackFiles {
         })
     }
 
-    /// Returns all files merged into one document.
     pub fn merged(&self, out: &mut dyn Observer) -> anyhow::Result<MergedStackFiles> {
         with_outside(&self.variables, &FileCache::default(), |outside| {
             let log = Diagnostics::default();

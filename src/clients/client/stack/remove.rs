@@ -20,7 +20,6 @@ const DEFAULT_STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// The time that the client waits for a task to stop beyond its stop grace period. It allows for the stop request to
 /// reach the node and for the task's final status to come back.
 const STOP_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
-/// The interval at which the tasks' states are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

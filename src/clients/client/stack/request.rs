@@ -29,7 +29,6 @@ use crate::{Client, image, reply};
 /// A stack to deploy, with the settings that determine its plan.
 #[derive(Clone, Debug)]
 pub struct DeployRequest {
-    /// The stack that the files describe.
     pub stack: Stack,
     /// Which image tags are resolved to digests.
     pub resolution: ImageResolution,

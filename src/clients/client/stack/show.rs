@@ -72,7 +72,6 @@ pub(super) fn summary(plan: &StackPlan) -> String {
     if parts.is_empty() { "nothing to do".to_owned() } else { parts.join(", ") }
 }
 
-/// Formats the plan as one JSON object.
 pub fn json(plan: &StackPlan) -> Value {
     let object = |step: &PlanStep| {
         let changes = step

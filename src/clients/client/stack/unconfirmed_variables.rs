@@ -17,7 +17,6 @@ use super::dry_run;
 use super::plan::StackPlan;
 use crate::{Client, without_grpc_status};
 
-/// The number of variables that an error names.
 const MAX_NAMED_VARIABLES: usize = 20;
 
 /// Notes in a stack which services differ from `confirmed`, its conversion without the deployers' changes. That conversion may

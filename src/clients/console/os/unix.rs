@@ -28,13 +28,11 @@ const TERMINATING_SIGNALS: [Signal; 6] = [
 pub struct TerminationListener(Vec<(Signal, unix::Signal)>);
 
 impl TerminationListener {
-    /// Installs the handlers.
     pub fn install() -> io::Result<Self> {
         let listen = |it: Signal| Ok((it, unix::signal(SignalKind::from_raw(it as i32))?));
         TERMINATING_SIGNALS.into_iter().map(listen).collect::<io::Result<_>>().map(Self)
     }
 
-    /// Waits for the next signal.
     pub async fn next(&mut self) -> ReceivedSignal {
         let all = self.0.iter_mut().map(|(signal, stream)| {
             Box::pin(async move {
@@ -56,7 +54,6 @@ impl ResizeListener {
         unix::signal(SignalKind::window_change()).map(Self)
     }
 
-    /// Waits for the next change.
     pub async fn next(&mut self) {
         self.0.recv().await;
     }

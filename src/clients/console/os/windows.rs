@@ -36,7 +36,6 @@ const RESIZE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub struct TerminationListener(CtrlC, CtrlBreak, CtrlClose);
 
 impl TerminationListener {
-    /// Installs the handlers.
     pub fn install() -> io::Result<Self> {
         Ok(Self(windows::ctrl_c()?, windows::ctrl_break()?, windows::ctrl_close()?))
     }
@@ -61,7 +60,6 @@ impl ResizeListener {
         Ok(Self(terminal_size()))
     }
 
-    /// Waits for the next change.
     pub async fn next(&mut self) {
         while terminal_size() == self.0 {
             super::sleep(RESIZE_POLL_INTERVAL).await;

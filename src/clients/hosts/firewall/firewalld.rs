@@ -7,7 +7,6 @@ use swarm_domain::node::connectivity::WIREGUARD_INTERFACE;
 use super::ports::{ProtocolPort, RulePorts};
 use crate::facts::{FactLines, parse_network};
 
-/// A running firewalld.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Firewalld {
     default_zone: String,
@@ -75,7 +74,6 @@ impl Firewalld {
         Some(Self { default_zone, zones })
     }
 
-    /// Returns the name of an interface's zone.
     pub(super) fn zone_of(&self, interface: &str) -> &str {
         let has_it = |zone: &&FirewalldZone| {
             zone.interfaces.iter().any(|it| super::names_interface(it, interface))

@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 /// A port, with `tcp` or `udp`.
 pub(super) type ProtocolPort = (u16, &'static str);
 
-/// The ports that a rule applies to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RulePorts(Vec<(RangeInclusive<u16>, Option<String>)>);
 

@@ -7,7 +7,6 @@ use ipnet::IpNet;
 use super::ports::{ProtocolPort, RulePorts};
 use crate::facts::{FactLines, parse_network};
 
-/// An active ufw.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ufw {
     refuses_by_default: bool,

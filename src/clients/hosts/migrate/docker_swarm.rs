@@ -21,7 +21,6 @@ use super::host_state::{Container, HostState};
 use super::known_fields;
 use crate::survey::SurveyedHost;
 
-/// The state of Docker Swarm.
 #[derive(Clone, Debug, Default)]
 pub(super) struct DockerSwarm {
     pub(super) info: ClusterInfo,
@@ -58,7 +57,6 @@ impl DockerService {
 }
 
 impl DockerSwarm {
-    /// Reads what a manager knows.
     pub(super) async fn read(manager: &SurveyedHost) -> anyhow::Result<Self> {
         let (engine, name, all) =
             (manager.session.engine_client(), manager.name(), FilterArgs::default());

@@ -71,7 +71,6 @@ pub(super) async fn object_ids(
 pub(super) struct TaskCensus {
     /// A message for each service that lacks tasks, by its name.
     pub(super) missing: BTreeMap<String, String>,
-    /// The services that have running tasks.
     pub(super) running: BTreeSet<String>,
     /// The number of tasks that have completed, by service.
     pub(super) completed: CompletedTasks,

@@ -87,7 +87,6 @@ impl Workload {
         }
     }
 
-    /// Returns a running container of the workload.
     fn container<'a>(&self, host: &'a HostState) -> Option<&'a Container> {
         host.containers.iter().find(|it| it.is_running && Self::of(it) == *self)
     }

@@ -16,7 +16,6 @@ use super::record::RecordedNode;
 use crate::facts::FactLines;
 use crate::survey::SurveyedHost;
 
-/// The state of a node's host.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HostState {
     /// The node's ID in Docker Swarm.

@@ -31,7 +31,6 @@ struct DockerNodeAddresses {
     data_path: String,
 }
 
-/// The planned installation of hosts.
 pub(super) struct Installation {
     hosts: Vec<PlannedHost>,
     programs: NodePrograms,

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// The types that are kinds of objects.
 pub(super) const KINDS: [&str; 7] =
     ["cluster", "node", "network", "secret", "config", "service", "volume"];
 

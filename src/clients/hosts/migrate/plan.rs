@@ -40,7 +40,6 @@ pub(super) struct ClusterDefinition {
     pub(super) first_vni: u32,
     #[serde(default)]
     pub(super) ids: KeptIds,
-    /// The bodies of the requests that create the networks.
     pub(super) networks: Vec<Value>,
     pub(super) secrets: Vec<SecretOrConfigSpec>,
     pub(super) configs: Vec<SecretOrConfigSpec>,
@@ -57,7 +56,6 @@ pub(super) struct MigrationPlan {
     /// The new cluster, as yet without the values of secrets and the registry credentials.
     pub(super) definition: ClusterDefinition,
     pub(super) services: Vec<RecordedService>,
-    /// The standalone containers in overlay networks.
     pub(super) containers: Vec<StandaloneContainer>,
     /// The problems that the user must solve first, each with the next step.
     pub(super) obstacles: Vec<String>,

@@ -48,7 +48,6 @@ pub(super) struct UndoReview {
     pub(super) has_cluster_volumes: bool,
 }
 
-/// The copies of the recorded volumes that one host has.
 #[derive(Debug, Default)]
 pub(super) struct VolumeCopies {
     pub(super) current: BTreeSet<String>,

@@ -14,7 +14,6 @@ use super::record::{MigrationRecord, RecordedNode};
 use crate::facts::FactLines;
 use crate::survey::SurveyedHost;
 
-/// A standalone container that is in overlay networks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StandaloneContainer {
     /// The node's ID in Docker Swarm.

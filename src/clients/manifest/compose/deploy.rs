@@ -109,7 +109,6 @@ fn mode(deploy: &YamlMappingReader<'_>, service_level_replicas: Option<u64>) -> 
     }
 }
 
-/// Parses the name of an enum variant of a spec type.
 fn parse_enum_variant<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_json::from_value(Value::from(text)).map_err(|error| {
         let message = error.to_string();

@@ -21,7 +21,6 @@ const MAX_REREADS: usize = MAX_DEPTH;
 
 pub(crate) type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// An error in variable interpolation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InterpolationError {
     /// The string has invalid interpolation syntax. Docker's client rejects such a string too.
@@ -71,7 +70,6 @@ pub(crate) fn expand_one(text: &str, name: &str, value: Option<&str>) -> Option<
 
 /// The reason why interpolation stopped early.
 enum InterpolationFailure {
-    /// An expression has invalid syntax.
     InvalidSyntax,
     Error(InterpolationError),
 }

@@ -14,7 +14,6 @@ use crate::{ClientEnvironment, RelativePath};
 /// Resolves the relative paths of one Compose file.
 pub(super) struct PathResolver<'a> {
     pub(super) outside: &'a ClientEnvironment<'a>,
-    /// The directory that the file's paths are relative to.
     pub(super) dir: &'a Path,
     /// The directory of the stack's first Compose file.
     pub(super) project_dir: &'a Path,

@@ -67,7 +67,6 @@ enum ScalarKind {
     Size,
 }
 
-/// The paths of all non-string scalars in the Compose format.
 const NON_STRING_SCALARS: [(&str, ScalarKind); 35] = [
     ("services.*.configs.*.mode", ScalarKind::Mode),
     ("services.*.secrets.*.mode", ScalarKind::Mode),

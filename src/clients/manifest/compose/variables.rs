@@ -37,7 +37,6 @@ pub struct VariableScope {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum VariableSource {
     Shell,
-    /// The cluster stores the variable for the stack.
     Stored,
     /// An env file, by its path from the working directory.
     File(PathBuf),
@@ -47,7 +46,6 @@ pub enum VariableSource {
 /// The names of the variables that stack files use, by their source.
 pub type VariablesBySource = BTreeMap<VariableSource, BTreeSet<String>>;
 
-/// The variable scope of each file of a Compose project.
 #[derive(Clone, Debug, Default)]
 pub struct ProjectVariables {
     /// The scope of the files that no other file includes.
@@ -243,7 +241,6 @@ impl<'a> ProjectInputs<'a> {
         VariableSource::of_file(Path::new(path), self.outside)
     }
 
-    /// Records where the stack gets the value of a variable.
     pub(super) fn record(self, name: &str, source: VariableSource) {
         self.variables.used.borrow_mut().entry(source).or_default().insert(name.to_owned());
     }

@@ -24,7 +24,6 @@ const ANNOTATIONS: [(&str, &str); 2] = [
 /// ready, and Helm charts rely on the exponential backoff of Kubernetes to cover that time.
 const POST_HOOK_RETRY_DELAY: Nanos = Nanos::from_secs(15);
 
-/// The parsed hook annotations of an object.
 #[derive(Debug, Default)]
 struct HookAnnotations {
     hook: DeployHook,

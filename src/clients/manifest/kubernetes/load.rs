@@ -125,7 +125,6 @@ fn parse_documents(text: &str, file: usize, log: &Diagnostics) -> Vec<YamlNode> 
     Vec::new()
 }
 
-/// Returns the error message for an unrendered template.
 pub(super) fn template_error_message(text: &str) -> &'static str {
     let is_helm = [".Values", ".Release", ".Chart", "include "].iter().any(|it| text.contains(it));
     if is_helm {
@@ -136,7 +135,6 @@ pub(super) fn template_error_message(text: &str) -> &'static str {
     }
 }
 
-/// Sets the namespace of an object.
 fn set_namespace(namespace: &str, document: &mut YamlNode) {
     let Some(metadata) = document.get_mut("metadata").and_then(YamlNode::map_mut) else { return };
     let text = YamlValue::Text { text: namespace.to_owned(), plain: false };

@@ -188,7 +188,6 @@ pub(super) struct GeneratedSecretsAndConfigs {
 }
 
 impl<'a> ObjectStore<'a> {
-    /// Returns the name of the swarm volume for a PersistentVolumeClaim.
     pub(super) fn claim_volume_name(&self, namespace: &str, claim: &str) -> String {
         format!("{}_{}", self.stack, self.unique_name(namespace, claim))
     }

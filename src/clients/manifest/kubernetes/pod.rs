@@ -44,7 +44,6 @@ pub(super) struct PodContext<'a> {
     /// Whether the pod belongs to a StatefulSet, and so has a stable name.
     pub(super) is_stateful: bool,
     pub(super) volumes: BTreeMap<String, PodVolume>,
-    /// The pod's containers and init containers.
     pub(super) containers: Vec<&'a YamlNode>,
     /// Whether the pod has several containers, which share its volumes.
     pub(super) is_shared: bool,
@@ -100,7 +99,6 @@ impl PodContext<'_> {
         )
     }
 
-    /// Returns the volume that backs a PersistentVolumeClaim.
     pub(super) fn claim(&self, name: &str) -> PodVolume {
         let known = self.store.claims.get(&(self.namespace.to_owned(), name.to_owned()));
         let own = || PodVolume::claim(self.store.claim_volume_name(self.namespace, name));

@@ -45,7 +45,6 @@ impl LabelSelector {
         Self { requirements }
     }
 
-    /// Returns the keys of the labels that the selector tests.
     pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
         self.requirements.iter().map(|(key, _)| key.as_str())
     }

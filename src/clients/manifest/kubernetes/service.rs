@@ -74,7 +74,6 @@ impl ServicePort {
 }
 
 impl KubeService {
-    /// Whether the Service selects a workload's pods.
     pub(super) fn selects(&self, workload: &Workload<'_>) -> bool {
         workload.matches_service_selector(&self.namespace, &self.selector)
     }
@@ -83,13 +82,11 @@ impl KubeService {
         self.ports.iter().any(|it| it.port == port && it.protocol == Protocol::Tcp)
     }
 
-    /// Returns the Service's TCP ports that carry an application protocol.
     pub(super) fn tcp_ports_with(&self, protocol: ApplicationProtocol) -> Vec<u16> {
         let tcp = self.ports.iter().filter(|it| it.protocol == Protocol::Tcp);
         tcp.filter(|it| it.application_protocol == protocol).map(|it| it.port).collect()
     }
 
-    /// Whether the Service publishes this TCP port on all nodes.
     pub(super) fn publishes(&self, port: u16) -> bool {
         let is_it = |it: &ServicePort| it.published == Some(port) && it.protocol == Protocol::Tcp;
         self.ports.iter().any(is_it)

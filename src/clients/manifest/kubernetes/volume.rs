@@ -60,7 +60,6 @@ impl PodVolume {
         Self { source, is_read_only: false, node_constraints: Vec::new() }
     }
 
-    /// Creates the volume of a PersistentVolumeClaim from the name of its volume in the swarm.
     pub(super) const fn claim(name: String) -> Self {
         Self::new(PodVolumeSource::Claim(name))
     }

@@ -33,7 +33,6 @@ pub(super) const KINDS: [&str; 8] = [
     "StatefulSet",
 ];
 
-/// The maximum length of a service name.
 const MAX_NAME_LENGTH: usize = 63;
 
 /// A Kubernetes workload, such as a Deployment, and the service that it is converted to.
@@ -210,7 +209,6 @@ fn update_parallelism(fields: &YamlMappingReader<'_>) -> u64 {
     count.and_then(Result::ok).unwrap_or(1).max(1)
 }
 
-/// Reads the pod template.
 fn template(
     fields: &YamlMappingReader<'_>,
     of: WorkloadContext<'_>,

@@ -258,7 +258,6 @@ impl<'a, 'b> FolderInputs<'a, 'b> {
     }
 }
 
-/// Returns the entries of the mapping under a key.
 fn entries<'a>(
     node: &'a mut YamlNode,
     key: &str,

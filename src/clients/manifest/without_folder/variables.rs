@@ -14,7 +14,6 @@ use crate::tree::YamlNode;
 pub enum VariableValue {
     /// The user has set the variable, or has chosen to leave it unset.
     Given,
-    /// The cluster stores this value for the stack.
     Stored(String),
     /// The running services have this value.
     Deployed(String),

@@ -8,7 +8,6 @@ use swarm_env::crypto;
 
 use crate::error::Error;
 
-/// The dashboard's main page.
 const INDEX_PAGE: &str = "index.html";
 /// The page of the terminal emulator, which the main page embeds in a frame because the emulator needs inline styles.
 const TERMINAL_PAGE: &str = "terminal.html";
@@ -44,7 +43,6 @@ fn embedded_file(path: &str, request: &HeaderMap) -> Result<Response, Error> {
     })
 }
 
-/// Returns the content type and the security headers for a file of the dashboard.
 fn file_headers(path: &str) -> [(header::HeaderName, String); 4] {
     let media_type = match path.rsplit('.').next() {
         Some("html") => "text/html",

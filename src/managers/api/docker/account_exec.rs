@@ -19,7 +19,6 @@ use crate::error::Error;
 use crate::protocol::extract::caller_of;
 use crate::protocol::version::ApiVersion;
 
-/// A request that is part of an exec session.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ExecSessionRequest {
     /// A request to inspect the named container, which the Docker CLI sends before it creates an exec session.
@@ -46,7 +45,6 @@ impl ExecSessionRequest {
     }
 }
 
-/// Authorizes and serves one request of an exec session.
 pub(crate) async fn serve(
     ctx: &HandlerContext,
     step: ExecSessionRequest,

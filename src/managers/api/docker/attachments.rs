@@ -196,7 +196,6 @@ async fn read(request: Request<Body>) -> Result<(request::Parts, Bytes, Value), 
     Ok((parts, body, wanted))
 }
 
-/// Replaces the URI path of a request.
 fn with_path(mut parts: request::Parts, path: &str, body: Body) -> Result<Request<Body>, Error> {
     parts.uri = path.parse().map_err(|_| Error::no_route())?;
     Ok(Request::from_parts(parts, body))

@@ -75,7 +75,6 @@ const HOP_BY_HOP: [HeaderName; 6] = [
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EngineRedirect;
 
-/// The range of API versions that an engine supports.
 #[derive(Clone, Copy, Debug)]
 struct VersionRange {
     min: ApiVersion,
@@ -319,7 +318,6 @@ impl LocalEngineClient {
         self.cached_range()
     }
 
-    /// Returns the API version that the engine supports and that is nearest to the client's API version.
     async fn nearest_version(&self, wanted: ApiVersion) -> ApiVersion {
         self.range().await.map_or(wanted, |range| wanted.max(range.min).min(range.max))
     }

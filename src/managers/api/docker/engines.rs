@@ -21,7 +21,6 @@ use crate::error::Error;
 /// The maximum size of a response from a node's engine that is read into memory, in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// A client for the container engines of all nodes.
 #[derive(Debug)]
 pub(crate) struct AllNodesEngineClient {
     pub(crate) own: LocalEngineClient,

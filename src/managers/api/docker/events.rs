@@ -55,7 +55,6 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of past events that the engine keeps.
 const ENGINE_HISTORY_SIZE: usize = 256;
 
-/// The filters of a client's event stream.
 struct EventFilter {
     filters: FilterMap,
     until: Option<Timestamp>,

@@ -51,7 +51,6 @@ enum ExecStreamState {
     Interrupted,
 }
 
-/// A request that concerns an exec session.
 #[derive(Debug)]
 pub(crate) enum ExecRequest {
     Create,
@@ -186,7 +185,6 @@ impl ExecSessions {
 }
 
 impl ExecStart {
-    /// Records that the engine has opened the stream of the exec session.
     pub(crate) fn open(self) -> ExecStreamGuard {
         self.sessions.update(&self.id, |session| session.stream = ExecStreamState::Open);
         ExecStreamGuard { start: self, outcome: ExecStreamState::Interrupted }

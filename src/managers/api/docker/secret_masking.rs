@@ -3,7 +3,6 @@
 use serde_json::Value;
 use swarm_domain::task::{LABEL_SECRET_VARIABLES, parse_secret_variables};
 
-/// The placeholder for a secret's value.
 const MASK: &str = "(secret)";
 
 /// Masks the values of secret environment variables in a container inspect response. A label of the container lists which

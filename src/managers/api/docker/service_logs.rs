@@ -155,7 +155,6 @@ struct LogResponseStream {
     logs: LogMerger,
     /// The tasks whose logs are yet to be subscribed to.
     pending: BTreeSet<TaskId>,
-    /// The tasks whose logs have been subscribed to.
     subscribed: BTreeSet<TaskId>,
     /// The tasks whose logs are incomplete, because their last log item was a warning about missing output.
     incomplete: BTreeSet<TaskId>,
@@ -352,7 +351,6 @@ fn service_of(ctx: &HandlerContext, task: TaskId) -> Option<ServiceId> {
     store.as_ref()?.view().task(task).map(|task| task.service)
 }
 
-/// A frame of Docker's multiplexed streams.
 pub(crate) fn frame(stream: u8, payload: &[u8]) -> Bytes {
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     [&[stream, 0, 0, 0], &length.to_be_bytes(), payload].concat().into()

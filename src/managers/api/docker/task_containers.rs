@@ -67,7 +67,6 @@ impl ExecConfig {
 struct ForwardTarget {
     node: NodeId,
     path: String,
-    /// Whether the request creates an exec instance.
     is_exec_create: bool,
 }
 
@@ -164,7 +163,6 @@ pub(crate) fn declared_container(
     })
 }
 
-/// Returns the name and the stack of the task that a container name refers to.
 pub(crate) fn task_name_and_stack(view: &View, name: &str) -> Option<(String, String)> {
     let name = swarm_domain::text::url::unescape(name);
     let task = task(view, name.split_once('/').map_or(name.as_str(), |(task, _)| task))?;

@@ -19,7 +19,6 @@ use crate::protocol::filter::FilterMap;
 use crate::protocol::json_response::SnapshotResponse as _;
 use crate::{instances, lookup};
 
-/// The parsed filters of a request to list tasks.
 struct TaskFilter {
     filters: FilterMap,
     services: BTreeSet<ServiceId>,

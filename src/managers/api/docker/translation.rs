@@ -45,7 +45,6 @@ impl EngineTranslation {
         }
     }
 
-    /// The networks that users see.
     pub(crate) fn networks(&self) -> impl Iterator<Item = &Arc<Network>> {
         let of_manager = self.view.iter().flat_map(|view| view.networks.values());
         let of_worker = self.assigned.networks().filter(|_| self.view.is_none());

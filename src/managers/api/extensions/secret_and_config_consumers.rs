@@ -23,7 +23,6 @@ use crate::lookup;
 use crate::protocol::extract::ApiRequest;
 use crate::protocol::json_response::SnapshotResponse as _;
 
-/// The parts that secrets and configs have in common.
 struct SecretOrConfig<'a> {
     key: ObjectKey,
     id: String,

@@ -36,9 +36,7 @@ pub trait StackJobRunner: Send + Sync {
 pub enum StackJobCaller {
     /// A local user on the Unix socket, by user ID.
     Socket(u32),
-    /// A container whose service has this API role.
     Container(AccessRole, Arc<CallingContainer>),
-    /// A container that has the node's socket.
     NodeSocket(Arc<NodeSocketClient>),
     /// A remote caller. The credential is checked again for each request, so a revocation also stops the job.
     Remote {

@@ -23,12 +23,10 @@ pub struct ServiceLogOptions {
     pub filter: LogFilter,
 }
 
-/// The output stream that a log item belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogStream {
     /// Standard output.
     Stdout,
-    /// Standard error.
     Stderr,
     /// A message, not written by the task, that says why output is missing. Shown as standard
     /// error.
@@ -38,9 +36,7 @@ pub enum LogStream {
 /// An item of a task's log: one line, or a piece of one that is too long to be joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogItem {
-    /// The task that wrote the output.
     pub task: TaskId,
-    /// The node that the task runs on.
     pub node: NodeId,
     /// The sidecar or init container that wrote the output; empty for the task's main container.
     pub container: String,
@@ -57,7 +53,6 @@ pub struct LogItem {
 #[error("{0}")]
 pub struct LogError(pub String);
 
-/// A source of tasks' logs.
 #[async_trait]
 pub trait LogSource: Send + Sync + Debug {
     /// Reads the logs of tasks on any node. The channel closes when everything is sent and `follow`

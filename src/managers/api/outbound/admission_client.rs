@@ -29,7 +29,6 @@ pub(crate) struct HttpAdmissionClient {
     pub(crate) control: Arc<dyn NodeControlWithHttp>,
 }
 
-/// The body of a request to an admission webhook.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ReviewRequestBody<'a> {
@@ -44,7 +43,6 @@ struct ReviewRequestBody<'a> {
     old_spec: Option<&'a ServiceSpec>,
 }
 
-/// The body of an admission webhook's response.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct ReviewResponseBody {

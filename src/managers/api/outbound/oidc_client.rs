@@ -120,7 +120,6 @@ impl HttpOidcClient {
     }
 }
 
-/// Builds the token request that redeems an authorization code.
 fn token_request(
     document: &DiscoveryDocument,
     provider: &IdentityProvider,

@@ -32,7 +32,6 @@ impl QueryParams {
         Self(values)
     }
 
-    /// Returns the names of all query parameters of the request.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
@@ -88,7 +87,6 @@ pub(crate) struct AtNodeSocket;
 /// An extractor for what most handlers need from a request: the query, common headers and the requester.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ApiRequest {
-    /// The query parameters of the request.
     pub(crate) params: QueryParams,
     /// The requested read consistency: stale with `?stale=true` or `X-Swarm-Stale: 1`.
     pub(crate) freshness: ReadConsistency,

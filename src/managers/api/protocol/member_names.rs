@@ -35,7 +35,6 @@ pub(crate) enum JsonFieldKind {
     Texts,
     /// The JSON field is an object whose fields follow the given schema.
     Struct(Schema),
-    /// The JSON field is a list of objects whose fields follow the given schema.
     List(Schema),
 }
 

@@ -47,7 +47,6 @@ impl StreamRecord {
     }
 }
 
-/// Splits a list of positions into their sources and values.
 pub(crate) fn split_positions(list: &str) -> impl Iterator<Item = (&str, &str)> {
     list.split(',').filter_map(|it| it.split_once('='))
 }

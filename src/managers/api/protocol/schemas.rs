@@ -12,9 +12,7 @@ macro_rules! fields {
     (@kind $kind:expr) => { $kind };
 }
 
-/// A request to scale a service.
 pub(crate) const SCALE: Schema = fields! { Replicas };
-/// A request to add a network policy rule.
 pub(crate) const NETWORK_RULE: Schema = fields! { Rule };
 /// A request that names a volume on a node.
 pub(crate) const VOLUME: Schema = fields! { Volume, With };
@@ -22,11 +20,9 @@ pub(crate) const VOLUME: Schema = fields! { Volume, With };
 pub(crate) const NODE_PATCH: Schema = fields! { Availability, AddLabels: Texts, RemoveLabels };
 /// A request to remove an image.
 pub(crate) const IMAGE_REMOVAL: Schema = fields! { Node, Image };
-/// A request to create a volume.
 pub(crate) const VOLUME_CREATION: Schema = fields! {
     Node: Text, Driver: Text, DriverOpts: Texts, Labels: Texts,
 };
-/// A request to create a cluster volume.
 pub(crate) const CLUSTER_VOLUME: Schema = fields! {
     Name: Text, Driver: Text, DriverOpts: Texts, Labels: Texts, ClusterVolumeSpec, FromSnapshot,
     StorageClass: Text, WritableGroup: Count,

@@ -2,7 +2,6 @@
 
 use std::str::FromStr;
 
-/// A version of Docker's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 #[display("{major}.{minor}")]
 pub(crate) struct ApiVersion {

@@ -127,7 +127,6 @@ impl WebSocketUpgrade {
     }
 }
 
-/// The server's end of an open WebSocket.
 #[derive(Debug)]
 pub(crate) struct WebSocket {
     stream: WebSocketStream<TokioIo<Upgraded>>,

@@ -10,7 +10,6 @@ use super::example;
 use crate::context::json;
 use crate::server::route_entry::{ApiRoute, ApiRouteTable};
 
-/// The version of the OpenAPI format.
 pub(crate) const VERSION: &str = "3.1.0";
 
 /// `GET /api/openapi.json`: returns the OpenAPI document of the REST API.
@@ -18,7 +17,6 @@ pub(crate) async fn serve(Extension(table): Extension<ApiRouteTable>) -> Respons
     json(StatusCode::OK, &document(table))
 }
 
-/// Returns the API routes that the OpenAPI document describes.
 pub(super) fn routes(table: ApiRouteTable) -> impl Iterator<Item = &'static ApiRoute> {
     table.iter().filter(|route| !route.about.is_empty())
 }

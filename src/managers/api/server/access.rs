@@ -304,7 +304,6 @@ async fn run_audited(
     response
 }
 
-/// A request that was authenticated and authorized.
 struct AuthorizedRequest {
     account: Arc<Account>,
     actor: AuditActor,
@@ -418,7 +417,6 @@ fn presented_credential(
     Some(PresentedCredential::AccessKey(Credential::Key(KeyKind::Certificate, certificate)))
 }
 
-/// Returns the API token that a request presents in its HTTP headers.
 fn token(headers: &HeaderMap) -> Option<PresentedCredential> {
     let value = headers.get(header::AUTHORIZATION)?;
     let (scheme, rest) = value.to_str().ok()?.trim().split_once(' ')?;

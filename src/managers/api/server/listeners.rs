@@ -208,7 +208,6 @@ impl ApiServerHandle {
         use_cases(&self.remote.ctx)
     }
 
-    /// Sets the runner of the stack jobs that requests start.
     pub fn set_stack_job_runner(&self, runner: Weak<dyn StackJobRunner>) {
         self.remote.ctx.stack_jobs.set_runner(runner);
     }

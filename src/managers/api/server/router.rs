@@ -72,7 +72,6 @@ impl ApiHttpService {
         Self { router: router.with_state(ctx), paths, deps, engine, lifecycle }
     }
 
-    /// Handles a request and records its metrics.
     pub(crate) async fn handle(&self, request: Request<Body>) -> Response {
         let kind = request_kind(&self.paths, request.method(), request.uri().path());
         let began = self.deps.env.clock.instant();
@@ -279,7 +278,6 @@ fn unprefixed(uri: &Uri, newest: ApiVersion) -> Result<(Option<ApiVersion>, Uri)
     Ok((Some(version), rest.parse().map_err(|_| Error::no_route())?))
 }
 
-/// Adds the headers that describe the server to a response.
 fn with_headers(mut response: Response, version: ApiVersion) -> Response {
     let headers = response.headers_mut();
     if let Ok(announced) = HeaderValue::from_str(&version.to_string()) {

@@ -28,7 +28,6 @@ fn deny(_: &Value) -> WebhookReply {
     WebhookReply::verdict(&json!({"Allowed": false, "Message": "not\u{1b}signed\n"}))
 }
 
-/// Returns the reply that sets one field of the reviewed spec.
 fn with_field(review: &Value, path: &[&str], value: Value) -> WebhookReply {
     let mut spec = review["Spec"].clone();
     *path.iter().fold(&mut spec, |parent, name| &mut parent[*name]) = value;

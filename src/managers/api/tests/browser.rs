@@ -11,7 +11,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 
-/// The client's end of a WebSocket.
 pub(super) type ClientWebSocket = WebSocketStream<TokioIo<Upgraded>>;
 
 impl TestApi {

@@ -11,7 +11,6 @@ use swarm_health::{CertificateValidity, RaftLogDiskSpace};
 use super::*;
 use exposition::{Kind, parse};
 
-/// The diagnostics of a healthy manager.
 fn healthy_diagnostics() -> NodeDiagnostics {
     let mut vitals = NodeDiagnostics::default();
     vitals.local.is_connected = Some(true);

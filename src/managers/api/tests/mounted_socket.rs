@@ -35,7 +35,6 @@ impl TestApi {
         self.send_over(near, request.body(body).unwrap()).await.map(Body::new)
     }
 
-    /// Waits for an event in the audit log.
     pub(super) async fn audit_event(&self, action: &str, name: &str) -> AuditEvent {
         let find = |view: &swarm_state::View| {
             view.audit

@@ -15,7 +15,6 @@ fn spec(name: &str, labels: &Value) -> Value {
     json!({"Name": name, "Labels": labels, "TaskTemplate": {"ContainerSpec": {"Image": "nginx"}}})
 }
 
-/// A remote request whose response is still open.
 pub(super) struct OpenRequest {
     pub(super) response: http::Response<hyper::body::Incoming>,
     connection: CancellationToken,

@@ -77,7 +77,6 @@ impl AuditActor {
         self.from == "socket" || self.node_socket.is_some()
     }
 
-    /// Whether the request already has an audit record.
     pub fn is_recorded(&self) -> bool {
         self.written.load(Ordering::Relaxed)
     }
@@ -309,7 +308,6 @@ impl App {
         }
     }
 
-    /// Records a login.
     pub(crate) fn audit_login(&self, actor: &AuditActor) {
         let event =
             AuditEvent { action: "login".into(), what: "user".into(), ..AuditEvent::default() };

@@ -35,7 +35,6 @@ async fn current_access(app: &App) -> Result<(AccessSpec, Timestamp), Error> {
     Ok((accounts::access(&view), app.env.clock.now().max(view.clock)))
 }
 
-/// Records a failed login in the audit log.
 fn audit_failed_login(app: &App, actor: &AuditActor) {
     let event = AuditEvent { action: "login".into(), what: "user".into(), ..AuditEvent::default() };
     app.audit_denied(actor, event);

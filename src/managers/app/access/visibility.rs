@@ -12,7 +12,6 @@ impl Caller {
         self.sees(NO_LABELS)
     }
 
-    /// Whether the caller has a permission for the whole cluster.
     pub fn has_permission(&self, permission: Permission) -> bool {
         self.authorize(permission).is_ok()
     }

@@ -60,7 +60,6 @@ pub enum AdmissionVerdict {
     Allowed {
         /// The validated spec that replaces the submitted one; `None` unless the review was mutable.
         spec: Option<Box<ServiceSpec>>,
-        /// The webhook's warnings for the user.
         warnings: Vec<String>,
     },
     /// The webhook refuses the spec, for the reason in its message.

@@ -68,7 +68,6 @@ impl<'a> SpecAdmission<'a> {
         Self { is_rollback: true, ..Self::new(by) }
     }
 
-    /// Whether a mutating webhook has changed the spec.
     pub(crate) const fn has_changed_spec(&self) -> bool {
         !self.changed_by.is_empty()
     }

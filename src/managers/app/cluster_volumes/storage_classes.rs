@@ -47,7 +47,6 @@ pub async fn set(app: &App, by: &ChangeOrigin, class: &StorageClass) -> Result<(
     app.change(by, decide).await
 }
 
-/// Removes a storage class.
 pub async fn remove(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Error> {
     let decide = |read: &RequestStateSnapshot| {
         read.view.storage_class(name).ok_or_else(|| Error::not_found("storage class", name))?;

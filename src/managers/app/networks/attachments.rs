@@ -11,7 +11,6 @@ use swarm_domain::text::advice::CommandHost::AnyManager;
 use crate::node_control::{LocalNodeState, NodeControlError};
 use crate::{App, Caller, Error};
 
-/// The predefined networks of every engine.
 const PREDEFINED_NETWORKS: [&str; 4] = ["default", "bridge", "host", "none"];
 
 /// An existing container, as reported by its engine.
@@ -20,7 +19,6 @@ pub struct ExistingContainer<'a> {
     pub name: &'a str,
     /// The name of the service, if the container is a task.
     pub service: Option<&'a str>,
-    /// The engine networks that the container is connected to.
     pub networks: Vec<&'a str>,
 }
 

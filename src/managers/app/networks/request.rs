@@ -11,7 +11,6 @@ use swarm_state::network::subnets::{VNIS, host};
 
 use crate::error::{Error, GrpcStatusCode};
 
-/// The names of the engine's predefined networks.
 const PREDEFINED: [&str; 3] = ["bridge", "host", "none"];
 /// The option of Docker's overlay driver that sets the packet size (MTU).
 const MTU: &str = "com.docker.network.driver.mtu";
@@ -23,7 +22,6 @@ const MTU_MIN: u16 = 576;
 /// /29 subnet has six usable addresses.
 const MAX_PREFIX: u8 = 29;
 
-/// A request to create a cluster network.
 #[derive(Clone, Debug, Default)]
 pub struct CreateNetworkRequest {
     pub name: String,

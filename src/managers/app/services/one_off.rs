@@ -42,7 +42,6 @@ impl OneOffSessionRegistry {
     }
 }
 
-/// A request for a one-off task.
 #[derive(Debug)]
 pub struct OneOffRequest {
     /// The name or ID of the service whose spec the one-off task is based on.
@@ -50,7 +49,6 @@ pub struct OneOffRequest {
     /// The service replica on which the one-off task is based: the replica's number, or for a global service the
     /// replica's node.
     pub slot: Option<String>,
-    /// The command to run.
     pub command: OneOffCommand,
 }
 
@@ -178,7 +176,6 @@ impl OneOffSession {
         }
     }
 
-    /// Returns this session's one-off task as it is in the given snapshot of the cluster state.
     fn task_in(&self, view: &State) -> Result<Arc<Task>, Error> {
         let (name, template) = (&self.name, &self.template.service);
         let is_removed = view.service(self.id).is_none_or(|it| it.removing);

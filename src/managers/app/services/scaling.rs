@@ -91,7 +91,6 @@ pub async fn disable_autoscaling(
     Ok(())
 }
 
-/// A change to a service's spec.
 type SpecEdit<'a> = &'a (dyn Fn(&Service, &mut ServiceSpec) -> Result<(), Error> + Sync);
 
 /// Changes the spec of a service. `text` is the name or ID of the service, or of one of its containers.

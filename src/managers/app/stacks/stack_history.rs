@@ -86,7 +86,6 @@ pub async fn interrupt_deploy(
     .await
 }
 
-/// Removes the history of a stack whose services have been removed.
 pub async fn remove_history(app: &App, by: &ChangeOrigin, stack: &str) -> Result<(), Error> {
     authorize(by, stack)?;
     edit_history(app, stack, |edit, _| {

@@ -119,7 +119,6 @@ pub struct ManualBackupDestinations {
     pub of_stack: Vec<String>,
     /// The reason why a backup to the first of these locations would be refused.
     pub refusal: Option<String>,
-    /// Whether a backup to the location in the labels needs a passphrase.
     pub needs_passphrase: bool,
 }
 

@@ -45,7 +45,6 @@ pub trait NodeVolumeCreator: Send + Sync + Debug {
 pub struct VolumeSettings {
     /// The volume driver; empty for `local`.
     pub driver: String,
-    /// The options of the volume driver.
     pub options: Labels,
     pub labels: Labels,
 }
@@ -76,12 +75,10 @@ pub struct CreateVolumeRequest {
     pub settings: VolumeSettings,
 }
 
-/// The result of a request to create a volume.
 #[derive(Debug)]
 pub struct CreatedVolume {
     /// The names of the nodes that have the volume now.
     pub nodes: Vec<String>,
-    /// Warnings for the user.
     pub warnings: Vec<String>,
 }
 

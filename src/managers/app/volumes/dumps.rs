@@ -140,7 +140,6 @@ pub(super) fn labelled_command(
     Ok(load)
 }
 
-/// Returns the flags of the commands that a message suggests for loading a dump.
 pub(super) fn suggested_flags(view: &View, volume: &str, load: &DatabaseRestoreCommand) -> String {
     let lacks_label =
         backup_labels(view, volume).iter().any(|it| is_own_command(&it.dump) && it.load.is_empty());

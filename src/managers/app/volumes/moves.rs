@@ -142,7 +142,6 @@ pub fn images_of(members: &[VolumeGroupMember]) -> Vec<(String, Option<RegistryA
     images
 }
 
-/// A volume move that is in progress.
 #[derive(Debug)]
 pub(super) struct RunningVolumeMove {
     app: App,
@@ -176,7 +175,6 @@ pub(super) async fn copy_while_running(
     Ok(sessions)
 }
 
-/// Executes a move plan.
 pub(super) async fn run(
     app: App,
     plan: MovePlan,

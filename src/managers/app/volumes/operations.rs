@@ -15,7 +15,6 @@ use super::steps::{ProgressEvent, ProgressReceiver};
 use crate::access::audit::AuditActor;
 use crate::{App, Caller, ChangeOrigin, Error};
 
-/// The maximum number of warnings in the record of an operation.
 const MAX_WARNINGS: usize = 20;
 
 #[derive(Debug)]

@@ -78,7 +78,6 @@ async fn edit(
     .await
 }
 
-/// Runs a restore that a user has asked for.
 pub(super) async fn run(
     app: &App,
     pending: PendingRestore,

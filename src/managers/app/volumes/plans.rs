@@ -53,7 +53,6 @@ pub struct RestoreEffects {
     pub kind: BackupKind,
     /// The name of the node on which the volume is restored.
     pub node: String,
-    /// The services that get the restored data.
     pub services: Vec<String>,
     /// Whether the node has data in the volume, which a new volume would keep.
     pub has_previous_data: bool,

@@ -11,7 +11,6 @@ use crate::{App, Error};
 /// The number of progress events that are buffered for a slow reader.
 const CHANNEL_CAPACITY: usize = 64;
 
-/// A progress event of a volume operation.
 #[derive(Debug)]
 pub enum ProgressEvent {
     /// A move has been validated: these volumes and services move to this node.

@@ -269,7 +269,6 @@ pub struct StoredBackups {
     pub restore_tests: RestoreTestStatus,
 }
 
-/// A verified backup.
 #[derive(Debug)]
 pub struct StoredBackup {
     pub name: BackupName,

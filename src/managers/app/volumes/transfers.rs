@@ -70,7 +70,6 @@ pub struct VolumeTransferRequest<'a> {
     pub max_age: Option<&'a str>,
 }
 
-/// The transfer of one volume from one node to another.
 #[derive(Debug)]
 pub struct NodeToNodeVolumeTransfer {
     pub app: App,
@@ -240,7 +239,6 @@ pub(super) const fn is_transient(error: &TunnelError) -> bool {
 }
 
 impl NodeToNodeVolumeTransfer {
-    /// Creates the transfer of a volume into the staging directory of its standby copy.
     pub fn staged(
         app: &App,
         copy: &CurrentVolumeCopy,

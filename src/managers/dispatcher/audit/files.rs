@@ -37,7 +37,6 @@ const PURPOSE: &[u8] = b"swarm audit records";
 pub struct AuditStorage {
     /// The directory of the audit log files, which is created when the first record is written.
     pub dir: PathBuf,
-    /// The key that encrypts the files.
     pub key: EncryptionKey,
 }
 

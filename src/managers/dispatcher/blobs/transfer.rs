@@ -21,7 +21,6 @@ use swarm_wire::node::blob_frame::Kind as Frame;
 
 use crate::tunnels::NodeTunnels;
 
-/// The maximum number of failed attempts for one blob.
 const MAX_ATTEMPTS: usize = 100;
 
 impl NodeTunnels {

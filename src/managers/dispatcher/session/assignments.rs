@@ -28,7 +28,6 @@ use tonic::Status;
 use super::{AgentSession, ToAgent};
 use crate::feed::StateFeedSnapshot;
 
-/// How many slices a session's queue holds.
 const QUEUED_SLICES: usize = 2;
 /// The number of networks up to which a session encodes its diffs itself.
 const MAX_INLINE_NETWORKS: usize = 100;
@@ -57,7 +56,6 @@ struct EncodedUpdate {
     /// `None` if nothing has changed.
     diff: Option<EncodedDiff>,
     position: Position,
-    /// The revision of the shared items.
     revision: Revision,
 }
 

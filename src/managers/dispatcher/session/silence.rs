@@ -40,7 +40,6 @@ impl AgentSession {
         }
     }
 
-    /// Reports the end of the session to the leader.
     pub(super) async fn report_end(self) {
         let node = self.peer.node;
         let session = self.id;

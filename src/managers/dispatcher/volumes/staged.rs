@@ -12,12 +12,10 @@ use swarm_wire::node::{TunnelRequest, VolumeAdoption, VolumeEnd, VolumePass, Wri
 use super::{TransferProgress, VolumeTransfer, encoded};
 use crate::tunnels::NodeTunnels;
 
-/// One complete version of a standby copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StandbyVersion {
     /// The point in time whose data the version has, in whole seconds.
     pub as_of: Timestamp,
-    /// The data set of the original volume.
     pub data_set: Option<VolumeDataSetId>,
 }
 

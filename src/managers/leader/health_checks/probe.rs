@@ -17,7 +17,6 @@ const MAX_OUTPUT_BYTES: u64 = 4096;
 /// The maximum number of characters that are reported from the first line of stderr.
 const MAX_LINE_LENGTH: usize = 200;
 
-/// Runs one health check of an external service instance.
 pub(super) async fn run(
     env: &Env,
     at: SocketAddrV4,

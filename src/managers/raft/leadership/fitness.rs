@@ -56,7 +56,6 @@ impl LeaderIneligibilityReason {
     }
 }
 
-/// The role of this member in the Raft group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RaftRole {
     Leader,

@@ -28,7 +28,6 @@ pub(crate) struct SyncedLogPositionWatermark {
     /// A counter that increases with each write of the durability watermark (the record of the Raft log's last synced
     /// entry and vote). The file holds two copies of that record; the valid copy with the higher counter is current.
     pub(crate) sequence: u64,
-    /// The raft id of the member that owns the log.
     pub(crate) raft_id: u64,
     /// A check value derived from the Raft log's encryption key, used to detect that a wrong key was given.
     pub(crate) key_check: [u8; 16],

@@ -27,16 +27,25 @@ use crate::types::{LogId, TypeConfig, Vote};
 /// How messages name the file with the durability watermark.
 const FLOOR_FILE: &str = "the file `floor` (the record of the raft log's last synced entry)";
 
-/// A job for the log's writer thread.
 pub(crate) enum LogWriteJob {
-    /// Appends encoded entries to the Raft log.
-    Append { entries: Vec<(RaftLogEntryId, Vec<u8>)>, done: IOFlushed<TypeConfig> },
-    /// Writes this member's Raft vote to disk.
-    Vote { vote: Vote, done: oneshot::Sender<()> },
+    Append {
+        entries: Vec<(RaftLogEntryId, Vec<u8>)>,
+        done: IOFlushed<TypeConfig>,
+    },
+    Vote {
+        vote: Vote,
+        done: oneshot::Sender<()>,
+    },
     /// Removes the entries after `last`.
-    Truncate { last: Option<LogId>, done: oneshot::Sender<()> },
+    Truncate {
+        last: Option<LogId>,
+        done: oneshot::Sender<()>,
+    },
     /// Removes the entries up to and including `upto`.
-    Purge { upto: LogId, done: oneshot::Sender<()> },
+    Purge {
+        upto: LogId,
+        done: oneshot::Sender<()>,
+    },
     /// Stores the ID of the last committed Raft log entry; no caller waits for this write to become durable.
     Committed(Option<LogId>),
 }
@@ -66,7 +75,6 @@ pub(crate) struct RecoveredLog {
     torn: Option<UnreadableEntry>,
 }
 
-/// The state of the log's writer thread.
 pub(crate) struct LogWriter {
     disk: Arc<dyn RaftLogStorageBackend>,
     cipher: EntryCipher,

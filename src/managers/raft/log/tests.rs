@@ -48,7 +48,6 @@ fn open_with(
     RaftLog::open(&Env::system(), &AsyncTaskScope::root("test"), disk(kind, dir), &location)
 }
 
-/// Opens the disk of a log that is closed.
 fn disk(kind: LogStorageFormat, dir: &Path) -> Arc<dyn RaftLogStorageBackend> {
     open_with_retries(|| {
         crate::storage::open(&FileSystemStorage::new(kind), &dir.join("log"), &|_| true)

@@ -117,7 +117,6 @@ impl InboundRpcHandler {
         })
     }
 
-    /// Installs a snapshot from the leader.
     pub fn snapshot<'a>(
         &'a self,
         header: &'a [u8],

@@ -15,7 +15,6 @@ pub(crate) enum VoteOrPreVoteRequest {
     PreVoteToRaiseFormat(VoteRequestBody),
 }
 
-/// The content of a request for a vote.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct VoteRequestBody {
     vote: Vote,
@@ -40,7 +39,6 @@ impl VoteRequestBody {
     }
 }
 
-/// The response to an AppendEntries request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum AppendResponse {
     Success,

@@ -26,7 +26,6 @@ pub struct RaftRpc {
 }
 
 impl RaftRpc {
-    /// The services for Raft's messages and for forwarded proposals.
     pub(crate) fn services(
         inbound: InboundRpcHandler,
     ) -> (RaftServer<Self>, ProposalsServer<Self>) {

@@ -83,7 +83,6 @@ pub(crate) struct SessionChannels {
     pub(crate) removed: watch::Sender<bool>,
     /// Whether a manager has refused this host because another one is connected as the same node.
     pub(crate) is_duplicate: watch::Sender<bool>,
-    /// The node's progress in leaving the cluster.
     pub(crate) leaving: watch::Sender<ClusterLeaveProgress>,
 }
 
@@ -142,7 +141,6 @@ pub(crate) struct ProxyChannels {
     /// The Raft log position that the reverse proxy has applied: it sends no more requests to tasks that were removed
     /// from load balancing up to this position. `None` without a reverse proxy.
     pub(crate) position: watch::Sender<Option<Position>>,
-    /// The status of the reverse proxy.
     pub(crate) status: watch::Sender<ProxyStatus>,
     /// Request counters of the reverse proxy.
     pub(crate) traffic: watch::Sender<Arc<ProxyTraffic>>,
@@ -183,7 +181,6 @@ pub(crate) struct CsiReport {
     pub(crate) mounted: MountedClusterVolumes,
 }
 
-/// The node's progress in leaving the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ClusterLeaveProgress {
     /// The node stays in the cluster.

@@ -60,12 +60,10 @@ impl TaskChannels {
         }
     }
 
-    /// The latest status of a task.
     pub(crate) fn status(&self, task: TaskId) -> Option<TaskStatus> {
         self.statuses.lock().latest.get(&task).cloned()
     }
 
-    /// The number of tasks in each state.
     pub(crate) fn task_counts(&self) -> BTreeMap<TaskState, usize> {
         let mut task_counts = BTreeMap::new();
         for status in self.statuses.lock().latest.values() {
@@ -164,7 +162,6 @@ impl TaskChannels {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Signals that a container was started.
     pub(crate) fn container_started(&self) {
         self.started.send_modify(|count| *count += 1);
         self.notify_task_changed();

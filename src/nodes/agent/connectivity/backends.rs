@@ -31,7 +31,6 @@ const STARTING_INTERVAL: Duration = Duration::from_millis(500);
 const FAILING_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a reverse proxy backend may fail its checks before the failure counts as persistent.
 const GRACE_PERIOD: Duration = Duration::from_secs(20);
-/// The timeout for connecting to a task on this node.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The maximum number of a task's other listening addresses that are reported.
 const MAX_REPORTED_LISTENERS: usize = 4;

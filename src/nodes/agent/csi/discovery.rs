@@ -58,7 +58,6 @@ impl PluginSource {
         }
     }
 
-    /// Returns the path on the host at which a managed plugin publishes a volume.
     pub(super) fn published_path(&self, volume: ClusterVolumeId) -> Option<PathBuf> {
         let Self::Managed(plugin) = self else { return None };
         Some(plugin.publish_directory.as_ref()?.join(volume.to_string()))

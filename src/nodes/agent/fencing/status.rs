@@ -57,7 +57,6 @@ pub(crate) struct VolumeLeases {
     pub(crate) is_suspended: bool,
     /// The tasks that the leader has asked to stop; written by `writer_stop`.
     pub(crate) stops: BTreeMap<TaskId, WriterStopMode>,
-    /// The tasks whose processes the watchdog has killed.
     pub(crate) killed: BTreeSet<TaskId>,
     /// Written by `shutdown`, as is the next field.
     pub(crate) is_host_shutting_down: bool,

@@ -19,7 +19,6 @@ pub(super) struct Suspension {
     pub(super) active: Option<Timestamp>,
 }
 
-/// Whether a node needs a suspension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SuspensionNeed {
     Needed,

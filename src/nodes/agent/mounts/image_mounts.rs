@@ -95,7 +95,6 @@ impl ImageMountStore {
         subpaths::bind(&source, &mount.mount_point)
     }
 
-    /// Returns the tasks that have leases.
     pub(crate) fn tasks(&self) -> BTreeSet<TaskId> {
         let names = entry_names(&self.base.join("tasks")).unwrap_or_default();
         names.iter().filter_map(|name| name.to_str()?.parse().ok()).collect()

@@ -21,7 +21,6 @@ const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(600);
 const RESTART_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_secs(1), Duration::from_secs(300));
 
-/// Backoff state for restarting the sidecars of a task.
 #[derive(Debug)]
 pub(super) struct SidecarRestartBackoff {
     back_off: ExponentialBackoff,

@@ -17,7 +17,6 @@ const RESERVED_STOP_TIME: Duration = Duration::from_secs(2);
 /// The container in which a task's post-start or pre-stop hooks run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LifecycleHookContainer<'a> {
-    /// The engine's ID of the container.
     pub(crate) id: &'a str,
     /// The task's IP address; `None` without a network.
     pub(crate) addr: Option<IpAddr>,

@@ -14,7 +14,6 @@ use crate::runner::hooks::{self, LifecycleHookContainer};
 use crate::step::ObservedContainer;
 use crate::task_assignment::TaskAssignment;
 
-/// Timeout for all post-start hooks together.
 const POST_START_TIMEOUT: Duration = Duration::from_secs(600);
 /// How often to check that the container is still running while the hooks run.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -23,7 +23,6 @@ use crate::step::{DesiredTaskState, ObservedContainer};
 use crate::stop_order::TaskStopOrdering;
 use crate::task_assignment::{TaskAssignment, TaskRunnerInputs};
 
-/// The attempts to pull a task's image.
 #[derive(Debug, Default)]
 pub(super) struct ImagePullAttempts {
     count: u32,

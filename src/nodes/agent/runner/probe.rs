@@ -118,7 +118,6 @@ impl ProbeTaskHandle {
     }
 }
 
-/// The outcome of one probe attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ProbeOutcome {
     Success,

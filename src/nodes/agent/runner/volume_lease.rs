@@ -20,7 +20,6 @@ use crate::task_assignment::TaskAssignment;
 /// How often a pause is repeated. The end of a volume copy's pause, or a user of the engine, could undo it.
 const ENFORCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why the lease of a volume has ended a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LeaseEnd {
     Killed,

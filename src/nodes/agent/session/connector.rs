@@ -36,7 +36,6 @@ pub(crate) struct ManagerConnector {
     pub(crate) log_inputs: Arc<LogInputs>,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) link: Arc<dyn ManagerLink>,
-    /// Serves the managers' tunnel requests.
     pub(crate) tunnels: TunnelServer,
     pub(crate) node: NodeId,
     pub(crate) timing: Timing,

@@ -52,7 +52,6 @@ pub(crate) struct LogSubscriptions {
     pub(crate) open: BTreeMap<Bytes, OpenLogSubscription>,
 }
 
-/// An active log subscription.
 #[derive(Debug)]
 pub(crate) struct OpenLogSubscription {
     scope: AsyncTaskScope,

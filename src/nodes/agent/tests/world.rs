@@ -35,7 +35,6 @@ pub(super) const NODE: NodeId = NodeId::from_bytes([4; 16]);
 
 /// The manager's ends of one session.
 pub(super) struct Peer {
-    /// The address that the agent has connected to.
     pub(super) addr: SocketAddr,
     to: mpsc::Sender<Result<ManagerMessage, LinkError>>,
     pub(super) from: mpsc::Receiver<AgentMessage>,
@@ -177,7 +176,6 @@ pub(super) struct AgentRun {
 pub(super) struct FakeManager {
     pub(super) peer: Peer,
     pub(super) statuses: BTreeMap<TaskId, Vec<TaskStatus>>,
-    /// The agent's trusted roots in its Hello.
     pub(super) trusted: bytes::Bytes,
     reports: u64,
     /// Whether the heartbeats that arrive here are acknowledged.
@@ -256,7 +254,6 @@ impl TestNode {
 }
 
 impl AgentRun {
-    /// Kills the agent at once.
     pub(super) async fn kill(self) {
         assert!(self.agent.scope.shutdown(LONG).await);
         self.scope.shutdown(LONG).await;
@@ -366,7 +363,6 @@ impl FakeManager {
         }
     }
 
-    /// Receives until a task has a state.
     pub(super) async fn until(&mut self, env: &Env, task: TaskId, state: TaskState) -> TaskStatus {
         // Heartbeats arrive all the time, so the limit is for the whole wait, not for one message.
         let begun = env.clock.instant();

@@ -12,7 +12,6 @@ use swarm_env::{AppendOnlyFile, StorageDevice};
 
 use super::files::{UsageHistoryFiles, encode};
 
-/// The time span that one file of the usage history covers.
 const FILE_SPAN: Duration = Duration::from_secs(3_600);
 /// How long a file of the usage history is kept: until its last measurement is a day old.
 const RETENTION: Duration = Duration::from_secs(25 * 3_600);

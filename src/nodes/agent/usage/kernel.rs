@@ -153,7 +153,6 @@ impl ContainerCgroups {
         Some(others.fold(self.usage(machine)?, |sum, other| sum.plus(&other)))
     }
 
-    /// PID of the container's process.
     pub(super) const fn pid(&self) -> i64 {
         self.pid
     }

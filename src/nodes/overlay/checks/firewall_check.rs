@@ -213,7 +213,6 @@ fn filters(chains: &str) -> Vec<HostFirewallChain> {
     found
 }
 
-/// Whether a chain has a rule that drops packets.
 fn has_drop_rule(chain: &str) -> bool {
     chain.split_whitespace().any(|word| matches!(word, "drop" | "reject"))
 }

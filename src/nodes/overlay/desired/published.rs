@@ -73,7 +73,6 @@ impl PublishedPorts {
         Self { elsewhere: self.ports, ..Self::new(&self.taken, &self.proxied) }
     }
 
-    /// The destination of a port on the ingress nodes.
     pub(crate) fn destination(&self, port: &HostPort) -> Option<&PortDestination> {
         self.ports.get(port).or_else(|| self.elsewhere.get(port))
     }
@@ -116,7 +115,6 @@ impl PublishedPorts {
     }
 }
 
-/// The HTTP and HTTPS ports.
 const WEB_PORTS: [HostPort; 2] = [(None, Protocol::Tcp, 80), (None, Protocol::Tcp, 443)];
 
 /// Whether a node serves published ports and routes.

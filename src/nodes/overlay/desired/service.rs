@@ -25,7 +25,6 @@ pub(crate) struct OverlayService {
     pub(crate) neighbours: BTreeMap<IpAddr, Mac>,
     /// The IPv6 addresses of the service and its tasks, which need proxy NDP entries.
     pub(crate) ndp_proxies: BTreeSet<Ipv6Addr>,
-    /// The addresses of all tasks of the service.
     pub(crate) tasks: BTreeSet<Ipv4Addr>,
     /// The addresses of the tasks that get new connections.
     pub(crate) serving: BTreeSet<Ipv4Addr>,

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The comment that marks the overlay's rules.
 pub(super) const COMMENT: &str = "swarm-overlay";
 /// The chain that the engine reserves for the administrator.
 pub(super) const USER_CHAIN: &str = "DOCKER-USER";
@@ -123,7 +122,6 @@ impl FilterTable {
         self.dropping.contains(chain) || self.rules(chain).iter().any(|rule| !rule.is_own())
     }
 
-    /// Whether the engine's rules for a bridge are in effect.
     pub(super) fn has_engine_rules_for(&self, bridge: &str) -> bool {
         let mut foreign = self.chains.values().flatten().filter(|rule| !rule.is_own());
         self.rules("FORWARD").iter().any(Rule::jumps_to_engine)

@@ -18,7 +18,6 @@ use swarm_env::AsyncTaskScope;
 use super::netlink::{cannot_open, failed, spawn_connection};
 use crate::Error;
 
-/// A netlink socket for dumps.
 #[derive(Clone, Debug)]
 pub(crate) struct DumpSocket(ConnectionHandle<Message>);
 

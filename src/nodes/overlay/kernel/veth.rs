@@ -148,7 +148,6 @@ impl RouteSocket {
 }
 
 impl DesiredNetworkState {
-    /// Returns all addresses of the local task that has the given address.
     pub(crate) fn task_at(&self, addr: Ipv4Addr) -> Option<&Vec<(u32, Ipv4Addr)>> {
         self.tasks.iter().find(|task| task.iter().any(|(_, own)| *own == addr))
     }

@@ -10,52 +10,112 @@ use super::{FdbEntryTarget, LINK_GROUP, Mac, ReturnRoute, RoutingRule};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LinkOp {
     /// Remove an interface.
-    DeleteLink { name: String },
+    DeleteLink {
+        name: String,
+    },
     /// Set the hardware address of an interface.
-    SetMac { name: String, mac: Mac },
-    /// Set the MTU of an interface.
-    SetMtu { name: String, mtu: u32 },
+    SetMac {
+        name: String,
+        mac: Mac,
+    },
+    SetMtu {
+        name: String,
+        mtu: u32,
+    },
     /// Create a VXLAN interface in the overlay's interface group. It is created down and without a bridge, so that it
     /// learns no MAC addresses before learning is disabled.
-    AddVxlan { name: String, vni: u32, local: IpAddr, port: u16, mtu: u32 },
+    AddVxlan {
+        name: String,
+        vni: u32,
+        local: IpAddr,
+        port: u16,
+        mtu: u32,
+    },
     /// Put a tunnel interface into the overlay's interface group.
-    SetGroup { name: String },
+    SetGroup {
+        name: String,
+    },
     /// Make an interface a port of a bridge.
-    Enslave { name: String, bridge: String },
+    Enslave {
+        name: String,
+        bridge: String,
+    },
     /// Switch learning and flooding of a bridge port off.
-    DisableFlooding { name: String },
-    /// Bring an interface up.
-    Up { name: String },
+    DisableFlooding {
+        name: String,
+    },
+    Up {
+        name: String,
+    },
     /// Remove a forwarding entry.
-    DeleteFdb { name: String, mac: Mac, target: FdbEntryTarget },
+    DeleteFdb {
+        name: String,
+        mac: Mac,
+        target: FdbEntryTarget,
+    },
     /// Add or replace a forwarding entry.
-    AddFdb { name: String, mac: Mac, target: FdbEntryTarget },
-    /// Remove a neighbour.
-    DeleteNeighbour { name: String, addr: IpAddr },
+    AddFdb {
+        name: String,
+        mac: Mac,
+        target: FdbEntryTarget,
+    },
+    DeleteNeighbour {
+        name: String,
+        addr: IpAddr,
+    },
     /// Add or replace a permanent neighbour.
-    AddNeighbour { name: String, addr: IpAddr, mac: Mac },
+    AddNeighbour {
+        name: String,
+        addr: IpAddr,
+        mac: Mac,
+    },
     /// Remove a proxy NDP entry.
-    DeleteNdpProxy { name: String, addr: Ipv6Addr },
+    DeleteNdpProxy {
+        name: String,
+        addr: Ipv6Addr,
+    },
     /// Add a proxy NDP entry, so that the host answers neighbour solicitations for an IPv6 address.
-    AddNdpProxy { name: String, addr: Ipv6Addr },
-    /// Write a sysctl.
-    SetSysctl { path: String, value: String },
+    AddNdpProxy {
+        name: String,
+        addr: Ipv6Addr,
+    },
+    SetSysctl {
+        path: String,
+        value: String,
+    },
     /// Remove a routing rule that selects one of the overlay's tables.
-    DeleteRule { rule: RoutingRule },
-    /// Add a routing rule that selects one of the overlay's tables.
-    AddRule { rule: RoutingRule },
+    DeleteRule {
+        rule: RoutingRule,
+    },
+    AddRule {
+        rule: RoutingRule,
+    },
     /// Add a routing table's default route, which sends replies back into an overlay network.
-    AddReturnRoute { route: ReturnRoute },
+    AddReturnRoute {
+        route: ReturnRoute,
+    },
     /// Remove the default route of a table.
-    DeleteReturnRoute { route: ReturnRoute },
+    DeleteReturnRoute {
+        route: ReturnRoute,
+    },
     /// Assign an address to an interface.
-    AddAddress { name: String, addr: IpAddr },
+    AddAddress {
+        name: String,
+        addr: IpAddr,
+    },
     /// Remove an address of an interface.
-    DeleteAddress { name: String, addr: IpAddr },
+    DeleteAddress {
+        name: String,
+        addr: IpAddr,
+    },
     /// Route the packets of encrypted networks into the WireGuard tunnel, and reject them if the tunnel is missing.
-    AddTunnelRule { rule: WireGuardRoutingRule },
+    AddTunnelRule {
+        rule: WireGuardRoutingRule,
+    },
     /// Remove the routing rules into the WireGuard tunnel.
-    DeleteTunnelRule { rule: WireGuardRoutingRule },
+    DeleteTunnelRule {
+        rule: WireGuardRoutingRule,
+    },
 }
 
 /// Describes this kernel network operation for error messages.

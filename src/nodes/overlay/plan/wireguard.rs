@@ -37,7 +37,6 @@ const WIREGUARD_PORT_OFFSET: u16 = OverlayTransport::WireGuard.udp_port(0);
 /// A routing rule that forces packets for one UDP port of other nodes through the WireGuard tunnel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WireGuardRoutingRule {
-    /// The destination UDP port.
     pub(crate) port: u16,
     /// Whether the nodes have IPv4 addresses; IPv6 addresses otherwise.
     pub(crate) is_ipv4: bool,
@@ -45,7 +44,6 @@ pub(crate) struct WireGuardRoutingRule {
     pub(crate) is_for_nat: bool,
 }
 
-/// The desired state of a node's WireGuard tunnel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DesiredWireGuardTunnel {
     /// The address on which the node receives encrypted packets.
@@ -66,7 +64,6 @@ pub(crate) struct DesiredWireGuardTunnel {
     pub(crate) relay: Option<NatRelayConfig>,
 }
 
-/// The desired state of one WireGuard peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DesiredWireGuardPeer {
     pub(crate) node: NodeId,
@@ -196,7 +193,6 @@ fn candidate_endpoints(
     endpoints.filter(|endpoint| endpoint.is_ipv4() == own.addr.is_ipv4()).collect()
 }
 
-/// Returns the routing rules that the node's networks need for the tunnel.
 fn tunnel_rules(desired: &DesiredNetworkState) -> BTreeSet<WireGuardRoutingRule> {
     let mut rules = BTreeSet::new();
     for segment in desired.segments.values() {

@@ -30,7 +30,6 @@ const BACKLOG: i32 = 4096;
 /// How often a port proxy process that has no more published ports checks whether its last client has disconnected.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The state that all listeners of the process share.
 #[derive(Debug)]
 pub(super) struct SharedState {
     pub(super) env: Env,
@@ -42,9 +41,7 @@ pub(super) struct SharedState {
     max_permits: usize,
 }
 
-/// The listener for one published port.
 struct PortListener {
-    /// The local port that the listener is bound to.
     port: u16,
     scope: AsyncTaskScope,
 }

@@ -77,7 +77,6 @@ impl LoadBalancedService {
         fragment.chains.insert(chain, ChainRules::Balanced(rules));
     }
 
-    /// The name of the counter of the service's connections.
     fn counter(&self) -> String {
         format!("{COUNTER_PREFIX}{}_{}", self.vni, self.id)
     }

@@ -95,7 +95,6 @@ impl PacketBatch {
         self.bytes.extend_from_slice(packet);
     }
 
-    /// Sends the batched UDP packets to their destination node.
     pub(super) async fn send(&mut self, socket: &UdpSocket) {
         let Some(to) = self.to.take() else { return };
         let (bytes, size) = (std::mem::take(&mut self.bytes), self.size);

@@ -16,7 +16,6 @@ const KEY_ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(10);
 /// its timestamp is the newest for that key, so they would reject the old key.
 const MAX_CLOCK_ROLLBACK_NANOS: u64 = 1_000_000_000;
 
-/// The private WireGuard key of a node.
 #[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
 #[debug("TunnelSecret")]
 pub(super) struct WireGuardPrivateKey(pub(super) [u8; 32]);

@@ -51,12 +51,10 @@ pub(super) struct TunnelPeer {
     link: Mutex<PeerSession>,
 }
 
-/// The WireGuard session state of one peer.
 pub(super) struct PeerSession {
     pub(super) tunnel: Tunn,
     /// The peer's current endpoint.
     pub(super) at: Option<SocketAddr>,
-    /// The number of packets received from the peer.
     pub(super) received: u64,
     /// The time at which the last packet arrived.
     pub(super) last_received_at: Duration,

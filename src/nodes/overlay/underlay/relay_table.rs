@@ -23,10 +23,8 @@ const MAX_HANDSHAKES_PER_SECOND: u32 = 1_000;
 const HANDSHAKE_INITIATION: u32 = 1;
 const HANDSHAKE_RESPONSE: u32 = 2;
 
-/// The relay's action for a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RelayAction {
-    /// Forward the packet to this endpoint.
     Forward(SocketAddr),
     /// The packet is addressed to the NAT relay itself, which sends a reply. The value is the reply's length in bytes.
     Reply(usize),

@@ -25,13 +25,11 @@ const MAX_SEND_BUFFER_BYTES: usize = 1 << 20;
 /// How long sending the last reports may take when the process exits.
 const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The state of the proxy's connection to the agent.
 #[derive(Debug)]
 pub(super) struct AgentConnection {
     pub(super) shared: Arc<CrossThreadProxyState>,
     pub(super) state: ProxyState,
     pub(super) clock: Arc<dyn Clock>,
-    /// The reports from the worker threads.
     pub(super) reports: mpsc::Receiver<ProxyReport>,
     /// Notified when a removed task has no more requests in flight.
     pub(super) released: Arc<Notify>,
@@ -171,7 +169,6 @@ impl AgentConnection {
     }
 }
 
-/// Appends a report to the send buffer.
 fn enqueue_report(send_buffer: &mut BytesMut, report: &ProxyReport) {
     // A report consists of strings and numbers, so serialization cannot fail.
     if let Ok(line) = serde_json::to_vec(report) {

@@ -21,7 +21,6 @@ use super::middleware::compress::GzipBody;
 /// An error while reading or writing a body.
 pub(super) type BodyError = Box<dyn Error + Send + Sync>;
 
-/// The body of a request to a task.
 #[derive(Debug)]
 pub(super) struct RequestBody {
     /// The client's request body; `None` for requests without a body.
@@ -235,7 +234,6 @@ impl HttpBody for RequestBody {
     }
 }
 
-/// The body of a response to a client.
 #[derive(Debug)]
 pub(super) struct ResponseBody {
     content: ResponseBodySource,
@@ -245,7 +243,6 @@ pub(super) struct ResponseBody {
 
 #[derive(Debug)]
 pub(super) enum ResponseBodySource {
-    /// A page that the proxy itself generated.
     Page(Bytes),
     /// A task's response body, unchanged.
     Task(Incoming),

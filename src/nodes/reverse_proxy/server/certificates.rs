@@ -125,7 +125,6 @@ fn parse_certificate(
     ))
 }
 
-/// Builds the TLS acceptor for client connections.
 pub(super) fn acceptor(certificates: Arc<CertificateResolver>) -> anyhow::Result<TlsAcceptor> {
     let config = ServerConfig::builder_with_provider(Arc::new(swarm_env::crypto::tls_provider()));
     let config = config.with_safe_default_protocol_versions()?.with_no_client_auth();

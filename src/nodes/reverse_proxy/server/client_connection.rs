@@ -36,7 +36,6 @@ pub(super) struct ClientConnection {
     pub(super) service_call: Option<ServiceCall>,
     /// Set when the process shuts down, so that the next response closes the connection.
     pub(super) is_draining: AtomicBool,
-    /// The number of requests in flight.
     requests: AtomicUsize,
     /// The connection's [`ConnectionReadPhase`] in the lowest two bits. The remaining bits hold the time, in
     /// milliseconds, at which that state began.
@@ -85,13 +84,11 @@ impl ClientConnection {
         self.state.store(millis << 2 | read_state as u64, Ordering::Relaxed);
     }
 
-    /// Records the start of a request.
     pub(super) fn on_request_start(&self, now: Instant) {
         self.requests.fetch_add(1, Ordering::Relaxed);
         self.set(ConnectionReadPhase::Nothing, now);
     }
 
-    /// Records the end of a request.
     pub(super) fn on_request_end(&self, now: Instant) {
         if self.requests.fetch_sub(1, Ordering::Relaxed) == 1 {
             self.set(ConnectionReadPhase::Idle, now);

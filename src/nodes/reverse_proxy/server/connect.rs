@@ -34,7 +34,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 /// is well below one second, the shortest usual keep-alive timeout of servers, so that the backend task does not close
 /// the connection just as the request arrives.
 const RECENT_ACTIVITY_WINDOW: Duration = Duration::from_millis(500);
-/// The maximum number of headers in an HTTP/1.1 response.
 const MAX_RESPONSE_HEADERS: usize = 500;
 /// The maximum size of the headers of an HTTP/2 response.
 const MAX_RESPONSE_HEADER_BYTES: u32 = 256 << 10;
@@ -99,7 +98,6 @@ impl ConnectionPool {
         self.0.lock()
     }
 
-    /// Closes all idle connections.
     pub(super) fn close(&self) {
         *self.connections() = PooledConnections::default();
     }

@@ -54,7 +54,6 @@ pub(super) struct RequestContext {
     pub(super) bytes: u64,
     /// The bytes received from and sent to the client after a protocol upgrade.
     upgraded: (u64, u64),
-    /// The permits that the request holds from concurrency limits.
     pub(super) permits: Vec<ConcurrencyPermit>,
     /// The request's `Origin` header, if the route has a CORS policy.
     pub(super) origin: Option<HeaderValue>,

@@ -81,7 +81,6 @@ struct SelectedBackend {
     cookie: Option<HeaderValue>,
 }
 
-/// The outcome of sending a request to a task.
 enum SendOutcome {
     Response(Response<Incoming>),
     /// The request was not sent; its headers have been restored for the next attempt.

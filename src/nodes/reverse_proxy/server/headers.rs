@@ -28,7 +28,6 @@ pub(super) struct ForwardedHeaders {
     address: HeaderValue,
     /// Whether the connection uses TLS.
     secure: bool,
-    /// Whether the peer is a trusted proxy.
     trusted: bool,
 }
 
@@ -218,7 +217,6 @@ pub(super) struct ConnectionInfo {
     pub(super) port: u16,
     /// The address of this node that the client connected to.
     pub(super) local_ip: IpAddr,
-    /// Whether the peer is a trusted proxy.
     pub(super) trusted: bool,
     /// Whether the connection uses TLS.
     pub(super) secure: bool,

@@ -205,7 +205,6 @@ async fn handle_service_call(
     }
 }
 
-/// Serves the requests of one connection.
 async fn serve_http<S>(
     worker: Arc<WorkerThreadState>,
     stream: S,

@@ -44,7 +44,6 @@ pub(super) struct CompiledRoute {
     pub(super) middlewares: Vec<CompiledMiddleware>,
     /// The name of the backend pool that serves the route.
     pub(super) pool: String,
-    /// The route's request metrics.
     pub(super) metrics: Arc<RouteMetrics>,
     /// The names of the configs that may hold the route's error page, in order of precedence.
     pub(super) pages: Vec<String>,
@@ -62,7 +61,6 @@ pub(super) struct MatchInput<'a> {
     pub(super) head: &'a Parts,
     /// The request's host, as [`normalize::normalize_host`] returns it.
     pub(super) host: &'a str,
-    /// The peer address of the client's connection.
     pub(super) client: IpAddr,
     /// Whether the request arrived over TLS.
     pub(super) secure: bool,
@@ -239,7 +237,6 @@ impl RuleMatcher {
     }
 }
 
-/// Returns the values of a query parameter.
 fn parameters<'a>(head: &'a Parts, name: &'a str) -> impl Iterator<Item = String> + 'a {
     let pairs = head.uri.query().unwrap_or_default().split('&');
     pairs.filter_map(move |pair| {

@@ -96,7 +96,6 @@ impl MetricsRegistry {
         self.for_subject(MetricsSubject::Route(route.to_owned()))
     }
 
-    /// Returns the metrics of the calls from one service to another.
     pub(super) fn for_call(&mut self, caller: &str, called: &str) -> Arc<RouteMetrics> {
         let (caller, called) = (caller.to_owned(), called.to_owned());
         self.for_subject(MetricsSubject::Call { caller, called })

@@ -61,7 +61,6 @@ pub(super) enum CompiledMiddleware {
 #[derive(Debug)]
 pub(super) struct ErrorPages {
     statuses: Vec<(u16, u16)>,
-    /// The pool that serves the error pages.
     pub(super) pool: String,
     path: String,
 }
@@ -73,7 +72,6 @@ pub(super) struct RequestInfo<'a> {
     /// Whether the client used TLS, to this proxy or to a trusted proxy in front of it.
     pub(super) secure: bool,
     pub(super) host: &'a str,
-    /// The format of error pages for this client.
     pub(super) page_format: ErrorPageFormat,
     /// The path that the client sent, if it is not normalized and the route asks for it.
     pub(super) raw_path: Option<&'a RawPath>,
@@ -223,7 +221,6 @@ impl CompiledMiddleware {
         Ok(())
     }
 
-    /// Modifies the headers of a response.
     pub(super) fn on_response(
         &self,
         context: &RequestContext,

@@ -39,7 +39,6 @@ pub(super) enum RedirectKind {
 pub(super) enum ProxyError {
     /// The request is invalid.
     Malformed(&'static str),
-    /// No route matches the request.
     NoRoute(String),
     /// The service is scaled to zero or was removed.
     ScaledToZero,

@@ -30,7 +30,6 @@ pub(super) struct Backend {
     pub(super) task: String,
     /// The name of the task's service.
     pub(super) service: String,
-    /// The address that the task listens on.
     pub(super) addr: SocketAddr,
     /// The idle connections to the task, one pool per worker thread.
     pub(super) connection_pools: Vec<ConnectionPool>,
@@ -55,7 +54,6 @@ pub(super) struct Backend {
 /// The backend tasks of a route or of a port of a virtual IP, with the pool's configuration.
 #[derive(Debug)]
 pub(super) struct BackendPool {
-    /// The pool's configuration.
     pub(super) pool: RouteBackendPool,
     /// The protocol of the port, if the pool serves calls between services; `None` if it serves routes.
     pub(super) service_protocol: Option<ProxiedProtocol>,
@@ -207,10 +205,8 @@ impl Backend {
     }
 }
 
-/// The options that all backends of a pool share.
 #[derive(Debug)]
 pub(super) struct BackendOptions {
-    /// The number of worker threads.
     pub(super) threads: usize,
     /// Whether the pool has a health check, which a new task must pass first.
     pub(super) has_health_check: bool,
@@ -227,7 +223,6 @@ impl InFlightRequest {
         (!backend.is_removed()).then_some(in_flight)
     }
 
-    /// Returns the backend that serves the request.
     pub(super) const fn backend(&self) -> &Arc<Backend> {
         &self.backend
     }

@@ -36,7 +36,6 @@ use super::raw_path::{RawPath, redirect_target};
 use super::state::PoolName;
 use super::worker::{WorkerThreadState, spawn};
 
-/// The path prefix of ACME HTTP-01 challenges.
 const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 /// The timeout for fetching a custom error page from the backend pool that serves it.
 const ERROR_PAGE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -50,7 +49,6 @@ struct IncomingRequest {
     body: Option<Incoming>,
 }
 
-/// The result of routing a request.
 #[derive(Debug)]
 struct RouteMatch {
     route: Arc<CompiledRoute>,
@@ -62,7 +60,6 @@ struct RouteMatch {
     raw_path: Option<Box<RawPath>>,
 }
 
-/// Handles a request and returns its response.
 pub(super) fn serve(
     worker: Arc<WorkerThreadState>,
     client_connection: Arc<ClientConnection>,

@@ -33,7 +33,6 @@ pub(super) struct ServiceCall {
 }
 
 impl ServicePortIndex {
-    /// Adds a port.
     pub(super) fn insert(&mut self, name: &str, port: &ServicePort, metrics: &mut MetricsRegistry) {
         let callers = port.callers.iter();
         let callers =

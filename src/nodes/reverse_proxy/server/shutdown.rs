@@ -17,7 +17,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// is no longer updated, and the IP address of a task that has ended is reassigned to another task after a minute.
 const STALE_CONFIG_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The state of the process's shutdown.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GracefulShutdownState {
     /// Cancelled when the process must accept no more connections.

@@ -40,7 +40,6 @@ pub(super) struct ConfigSnapshot {
 /// The name of a backend pool.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PoolName<'a> {
-    /// A pool of the route table.
     Route(&'a str),
     /// The pool of a port of a virtual IP.
     Service(&'a str),
@@ -54,7 +53,6 @@ impl ConfigSnapshot {
         }
     }
 
-    /// Returns the backends of all pools.
     pub(super) fn backends(&self) -> impl Iterator<Item = &Arc<Backend>> {
         let pools = self.backend_pools.values().chain(self.service_pools.values());
         pools.flat_map(|pool| &pool.members).map(|(backend, _)| backend)
@@ -136,7 +134,6 @@ impl ProxyState {
         }
     }
 
-    /// Returns a snapshot of the current configuration.
     pub(super) fn snapshot(&self) -> ConfigSnapshot {
         self.snapshot.clone()
     }
@@ -161,7 +158,6 @@ impl ProxyState {
         errors
     }
 
-    /// Replaces the tasks of a service.
     pub(super) fn set_tasks(
         &mut self,
         service: &str,
@@ -238,7 +234,6 @@ impl ProxyState {
         self.snapshot.dashboard_socket = address.into();
     }
 
-    /// Replaces the custom error pages.
     pub(super) fn set_pages(&mut self, pages: BTreeMap<String, String>) {
         self.snapshot.pages = Arc::new(pages);
     }

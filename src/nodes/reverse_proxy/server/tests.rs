@@ -23,7 +23,6 @@ use tokio::net::TcpStream;
 use super::*;
 use crate::protocol::{CertificatePem, ProxyCommand, ProxySettings, TaskEndpoint};
 
-/// The timeout of each step in these tests.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running proxy with one route: `shop.test`, for port 443 and so for port 80, to the service `shop`.

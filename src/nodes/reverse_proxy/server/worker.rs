@@ -21,7 +21,6 @@ use crate::protocol::ProxyReport;
 /// The tokens that a retry takes from the retry budget. Each request deposits one token, so retries cannot amplify an
 /// overload.
 const RETRY_COST: i64 = 5;
-/// The maximum number of tokens in the retry budget.
 const MAX_RETRY_BUDGET: i64 = 500;
 /// How long the reverse proxy makes a client wait while the node, after a reboot, waits for a manager to resend the TLS
 /// certificates.
@@ -42,7 +41,6 @@ pub(super) struct CrossThreadProxyState {
     pub(super) unrouted_metrics: Arc<RouteMetrics>,
     /// The TLS configuration for connections to tasks.
     pub(super) backend_tls_config: Arc<ClientConfig>,
-    /// The queue of reports to the agent.
     pub(super) reports: mpsc::Sender<ProxyReport>,
     /// The number of reports that were dropped because the queue was full.
     pub(super) dropped_reports: AtomicUsize,
@@ -59,7 +57,6 @@ impl CrossThreadProxyState {
     }
 }
 
-/// The state of one worker thread that serves clients.
 #[derive(Debug)]
 pub(super) struct WorkerThreadState {
     pub(super) shared: Arc<CrossThreadProxyState>,
@@ -68,7 +65,6 @@ pub(super) struct WorkerThreadState {
     pub(super) thread: usize,
     /// Owns the thread's async tasks, except those of connections and requests: see [`spawn`].
     pub(super) scope: AsyncTaskScope,
-    /// The state of the random number generator.
     pub(super) random_state: AtomicU64,
     /// The tokens that are available for retries.
     pub(super) retry_budget: AtomicI64,

@@ -6,7 +6,6 @@ const CONTAINER_ID_LENGTH: usize = 64;
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// The directory of a cgroup.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Cgroup {
     V1(PathBuf),

@@ -24,7 +24,6 @@ const QUEUE_CAPACITY: usize = 16;
 const MAX_EXIT_STATUS_POLLS: u32 = 40;
 const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A command that the engine has started.
 struct StartedCommand {
     env: Env,
     docker: Docker,

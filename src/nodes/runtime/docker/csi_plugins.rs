@@ -19,7 +19,6 @@ pub const STAGING_DIRECTORY: &str = "/data/staged";
 /// The directory in a plugin's container below which Docker Swarm has volumes published.
 pub const PUBLISH_DIRECTORY: &str = "/data/published";
 
-/// A managed plugin that is a CSI driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManagedCsiPlugin {
     /// The name or alias that the engine lists, with its tag.

@@ -57,7 +57,6 @@ impl Freezer {
     }
 }
 
-/// A process that the engine has started in a container.
 #[derive(Clone, Debug)]
 pub struct ContainerProcess {
     container: String,

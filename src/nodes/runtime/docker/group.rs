@@ -18,7 +18,6 @@ use crate::{
     Error, LogLine, pause, platform,
 };
 
-/// The engine's ids of a task's containers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ContainerIds {
     pub(super) main: Option<String>,
@@ -188,7 +187,6 @@ impl DockerRuntime {
         .await
     }
 
-    /// Removes all containers of a task.
     pub(super) async fn remove_all(&self, task: TaskId) -> Result<(), Error> {
         match self.with_container(task, |id| self.remove_one(id)).await {
             Ok(()) | Err(Error::Missing) => {}

@@ -41,7 +41,6 @@ pub(super) struct LastHealthCheck {
     failure: Option<String>,
 }
 
-/// The health check of a container.
 #[derive(Clone, Debug)]
 struct EngineHealthCheck {
     argv: Vec<String>,

@@ -26,7 +26,6 @@ const LINES_BEFORE_TAIL: u64 = 16;
 /// The number of parts that a container may write between the two readings of a tail.
 const TAIL_GROWTH: u64 = 1024;
 
-/// The engine's response to a request for a log.
 struct LogResponse {
     /// `None` once it has ended.
     body: Option<Incoming>,

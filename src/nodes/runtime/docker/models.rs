@@ -54,7 +54,6 @@ pub(crate) fn container_root(info: &SystemInfo) -> RootUserMapping {
     ids.map_or_else(RootUserMapping::default, |(uid, gid)| RootUserMapping { uid, gid })
 }
 
-/// The description of an engine and its machine.
 pub(crate) fn description(info: SystemInfo) -> Description {
     let is_labelled = info.security_options.iter().flatten().any(|it| it == "name=selinux");
     let labels = info.labels.unwrap_or_default();

@@ -19,7 +19,6 @@ use crate::Error;
 /// Maximum number of bytes of a response that are read; a typical one has a few thousand.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
-/// The body of the engine's error responses.
 #[derive(Deserialize)]
 struct ErrorResponse {
     message: String,

@@ -62,7 +62,6 @@ impl ContainerCreationInput {
     }
 }
 
-/// The name of a container in the engine.
 pub(crate) fn name(plan: &ContainerCreationInput, part: &str) -> String {
     let task = plan.task.name(&plan.spec.name);
     match part {

@@ -18,7 +18,6 @@ pub struct ImageMount {
     pub mount_point: PathBuf,
 }
 
-/// Returns the image mounts of one of a task's containers.
 pub fn image_mounts(plan: &ContainerCreationInput) -> Vec<ImageMount> {
     let mounts = plan.spec.task_template.container_spec.mounts.iter().enumerate();
     let images = mounts.filter_map(|(index, mount)| {

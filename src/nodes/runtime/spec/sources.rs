@@ -19,7 +19,6 @@ pub struct BindSource {
     /// The host path of the mount's source as written in the service spec, before template expansion. The managers have
     /// checked only this form.
     pub written: String,
-    /// The access that the mount gives to the container.
     pub access: MountAccess,
 }
 
@@ -57,7 +56,6 @@ pub struct HostPathMount {
     pub kind: Option<HostPathType>,
     /// Whether the bind mount's host path is created as a directory if it does not exist.
     pub creates_mountpoint: bool,
-    /// The access that the mount gives to the container.
     pub access: MountAccess,
 }
 

@@ -9,7 +9,6 @@ const XATTR_KEY_PREFIX: &[u8] = b"SCHILY.xattr.";
 /// The key and the value of a record in a tar archive's PAX extended header.
 pub(crate) type PaxRecord = (Vec<u8>, Vec<u8>);
 
-/// Encodes a key and a value as a record of a PAX extended header.
 pub(crate) fn encode_record(key: &[u8], value: &[u8]) -> Vec<u8> {
     let rest = key.len() + value.len() + " =\n".len();
     // The length counts its own digits.
@@ -53,7 +52,6 @@ pub(crate) fn attribute_key(name: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The name of the extended attribute that a key stands for.
 pub(crate) fn attribute_name(key: &[u8]) -> Option<Vec<u8>> {
     let (mut rest, mut name) = (key.strip_prefix(XATTR_KEY_PREFIX)?, Vec::new());
     loop {

@@ -36,7 +36,6 @@ enum FileExtent {
     Data(u64),
 }
 
-/// A file in an archive.
 #[derive(Debug)]
 pub struct TarEntry {
     pub file: VolumeFile,

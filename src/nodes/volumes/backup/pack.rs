@@ -57,7 +57,6 @@ impl<W: Write> fmt::Debug for BackupEncoder<W> {
     }
 }
 
-/// The digest and the size of an encoded backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BackupDigestAndSize {
     /// The digest of the content before compression.
@@ -129,7 +128,6 @@ fn associated_data(number: u64, position: BackupChunkPosition) -> [u8; 9] {
     purpose
 }
 
-/// A reader that decrypts the frames of an encrypted backup.
 struct DecryptingReader<R: Read> {
     source: R,
     /// The decryption keys that were derived from the passphrase and are tried on the backup.

@@ -7,10 +7,8 @@ use swarm_domain::backup::preset::DatabasePreset;
 
 const COMMON: &str = include_str!("presets/common.sh");
 
-/// The functions that every preset's script has.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PresetFunction {
-    /// Writes a dump.
     Dump,
     /// Replaces the server's data with the dump on its input.
     Load,

@@ -38,7 +38,6 @@ const HISTORY_FILE_PREFIX: &str = "restore-test-";
 const USER_QUEUE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 pub(crate) const SCHEDULE_QUEUE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// The restore tests of this node.
 #[derive(Debug, Default)]
 pub(crate) struct RestoreTests {
     running: Mutex<()>,

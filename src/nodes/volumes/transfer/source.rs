@@ -61,7 +61,6 @@ pub(crate) struct VolumeCopySource {
     hasher: BlockHasher,
     /// The cache of a volume that is sent again and again to update a standby copy.
     cache: Option<VolumeDigestCache>,
-    /// The digests that an earlier transfer has stored in the cache.
     cached: CachedDigests,
     /// The inode numbers and change times of the files when the containers were paused.
     when_paused: Option<Vec<(u64, i64)>>,

@@ -36,7 +36,6 @@ pub(crate) struct TransferTargetFile {
     direct: Option<File>,
 }
 
-/// A file block that the target node of a volume transfer has written.
 #[derive(Debug)]
 pub(crate) struct WrittenFileBlock {
     pub(crate) path: Bytes,

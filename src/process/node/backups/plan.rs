@@ -23,7 +23,6 @@ const RETRY_BACKOFF: ExponentialBackoff =
 /// The next action of the backup scheduler: write a backup now, or wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BackupScheduleAction {
-    /// A backup is due now.
     Now,
     /// No backup is due. The scheduler checks again after the `Duration`; the `Timestamp` is when the next backup is due.
     Wait(Duration, Timestamp),

@@ -31,7 +31,6 @@ fn keyring(dir: &Path) -> Keyring {
     Keyring::new(dir, &Env::system())
 }
 
-/// Creates a manager's state directory.
 fn manager(dir: &Path, lock: &Autolock) -> [u8; 32] {
     let ring = keyring(dir);
     let data_key = ring.data_key(lock).unwrap();

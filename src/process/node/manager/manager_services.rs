@@ -21,7 +21,6 @@ pub struct ManagerPeerConnections {
     pub dial: DialManager,
 }
 
-/// The manager's services that other nodes call.
 #[derive(Clone, Debug)]
 pub struct ManagerServices {
     /// The service for agents' sessions.

@@ -14,7 +14,6 @@ use swarm_domain::{
 use swarm_state::network::subnets;
 use swarm_state::{Change, Object, Precondition};
 
-/// Docker's default address pool.
 const DEFAULT_POOL: (Ipv4Addr, u8) = (Ipv4Addr::new(10, 0, 0, 0), 8);
 /// Docker's default prefix length of a network's subnet.
 const DEFAULT_SUBNET_SIZE: u8 = 24;
@@ -30,13 +29,10 @@ pub struct NewClusterParameters {
     pub node: NodeId,
     /// The address at which other nodes reach the first manager.
     pub addr: SocketAddr,
-    /// The certificate authority that signs the nodes' certificates.
     pub authority: CertificateAuthority,
     /// The autolock setting: the unlock key that managers need after a restart, if any.
     pub autolock: Autolock,
-    /// The key that join tokens are derived from.
     pub token_key: [u8; 32],
-    /// The id of the default network.
     pub network: NetworkId,
     /// The VXLAN identifier of the default network. Those of other networks are higher.
     pub first_vni: u32,
@@ -82,7 +78,6 @@ pub fn pools(given: &[String], subnet_size: u8) -> Result<Vec<AddressPool>, Addr
     Ok(pools)
 }
 
-/// Returns the whole address range of an address pool as one subnet.
 const fn as_subnet(pool: AddressPool) -> Subnet {
     Subnet { base: pool.base, prefix: pool.prefix }
 }

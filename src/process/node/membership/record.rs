@@ -19,7 +19,6 @@ const FORMAT: u32 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct MembershipRecord {
-    /// The version of the file's format.
     pub format: u32,
     pub cluster: ClusterId,
     pub node: NodeId,

@@ -10,7 +10,6 @@ use super::{NodeHandle, NodeMembershipState, RunningNode};
 use crate::manager::{self, ManagerDependencies, ManagerStartMode, RunningManager};
 
 impl NodeHandle {
-    /// Collects the dependencies of this node's manager.
     pub(crate) fn manager_deps(&self, running: &RunningNode) -> ManagerDependencies {
         let NodeMembershipState { env, settings, keyring, .. } = &*self.inner;
         ManagerDependencies {

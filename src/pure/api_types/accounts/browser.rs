@@ -9,12 +9,10 @@ use swarm_domain::text::url;
 
 /// The subprotocol of the API's WebSockets.
 pub const WEBSOCKET_SUBPROTOCOL: &str = "swarm";
-/// The request header that carries the page secret.
 pub const PAGE_SECRET_HEADER: &str = "x-swarm-page";
 /// The prefix of the subprotocol that carries the page secret, because a page cannot set the headers of a WebSocket.
 const PAGE_SECRET_SUBPROTOCOL_PREFIX: &str = "swarm-page.";
 
-/// Whether a request is for one of the dashboard's static files.
 pub fn is_file_request(method: &Method, path: &str) -> bool {
     let is_file = || segments(path).is_some_and(|it| it.len() > 1 && it[0] == "ui");
     is_read(method) && (path == "/ui/" || is_file())
@@ -82,7 +80,6 @@ pub fn subprotocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     lists.filter_map(|it| it.to_str().ok()).flat_map(|it| it.split(',')).map(str::trim)
 }
 
-/// Returns the page secret that a request presents.
 pub fn page_secret(headers: &HeaderMap) -> Option<&str> {
     if is_websocket_request(headers) {
         return subprotocols(headers)

@@ -11,7 +11,6 @@ pub const STDIN_STREAM: u8 = 0;
 /// The stream ID of the frames that carry JSON control messages on the client connection of a one-off task.
 pub const CONTROL_STREAM: u8 = 4;
 
-/// The body of the request that runs a one-off task.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
 pub struct RunOneOffRequest {

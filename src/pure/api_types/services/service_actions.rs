@@ -22,13 +22,11 @@ pub struct ServiceActionBody {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceActionPlanResponse {
-    /// The version of the service from which the plan was made.
     pub version: u64,
     /// The consequences of the action, as sentences.
     pub effects: Vec<String>,
     /// The consequences that the user may not expect, as sentences.
     pub warnings: Vec<String>,
-    /// The fields of the service's spec that change.
     pub changes: Vec<FieldChange>,
     /// The settings of the service's stack with which its next deployment undoes the action; empty if the action lasts.
     pub undone_by: BTreeSet<StackSetting>,

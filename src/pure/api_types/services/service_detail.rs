@@ -107,7 +107,6 @@ pub enum TaskRowRole {
     Unscheduled,
     /// The task has a node, but does not run or is not ready.
     Starting,
-    /// A user has paused the task's container.
     Paused,
     /// The task's node is unreachable, so its state is unknown.
     Unreachable,

@@ -12,7 +12,6 @@ use swarm_domain::git_source::{
 /// The maximum size of a webhook request's body, in bytes.
 pub const MAX_WEBHOOK_BYTES: usize = 1 << 20;
 
-/// A stack's git source as the API shows it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ApiGitSource {
@@ -87,7 +86,6 @@ pub struct CheckoutDeployRequest {
     pub commit: GitCommit,
     /// The changes of the superseded and interrupted deployments before this one.
     pub unfinished: UnfinishedDeploys,
-    /// The API socket that has a deployer's rights for the stack.
     pub socket: PathBuf,
     /// The maximum size of all images that the deployment builds, in bytes.
     pub image_bytes_max: u64,

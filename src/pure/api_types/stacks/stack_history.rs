@@ -24,7 +24,6 @@ pub struct BeginDeployRequest {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct BeginDeployResponse {
-    /// The number of the new deployment.
     pub number: DeployNumber,
 }
 

@@ -73,7 +73,6 @@ pub struct StackPlanResponse {
     pub fingerprint: Option<String>,
     /// The objects that the change affects, or has a note about.
     pub objects: Vec<StackObjectChange>,
-    /// Whether the deployment stores files that differ from the stack's stored files.
     pub stores_files: bool,
     /// The services of the stack that are not in the files.
     pub orphans: Vec<String>,
@@ -81,9 +80,7 @@ pub struct StackPlanResponse {
     pub unmounted_volumes: Vec<String>,
     /// The things that came from the stack's folder, and that stay as they are deployed.
     pub kept: Vec<KeptStackInput>,
-    /// The variables that the files use.
     pub variables: Vec<StackVariable>,
-    /// What the change does to the stack's stored variables.
     pub stored_variables: Option<VariablesPlan>,
     /// The reasons why the change may not last, or not have the expected effect.
     pub cautions: Vec<String>,
@@ -135,7 +132,6 @@ pub enum KeptStackInputKind {
     EnvFile,
 }
 
-/// A variable that stack files use.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StackVariable {
@@ -151,7 +147,6 @@ pub struct StackVariable {
 pub enum StackVariableSource {
     /// The request sets the variable, or leaves it unset on purpose.
     Request,
-    /// The cluster stores the variable for the stack.
     Stored,
     /// The value was read from the running services.
     Deployed,

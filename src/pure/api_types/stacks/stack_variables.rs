@@ -62,7 +62,6 @@ pub struct VariablesPlan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum VariablesDeployment {
-    /// The change deploys the stack's files.
     Files,
     /// The change makes the leader deploy the branch that the stack follows.
     Git,

@@ -15,10 +15,11 @@ pub const FLOW_CONTROL_WINDOW_BYTES: usize = 256 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(tag = "Request", rename_all = "lowercase", rename_all_fields = "PascalCase")]
 pub enum TerminalRequest {
-    /// Sets the size of the terminal.
     Resize(TerminalSize),
     /// Confirms that the client has displayed more bytes of the output.
-    Acknowledge { bytes: usize },
+    Acknowledge {
+        bytes: usize,
+    },
 }
 
 /// A control message from the daemon about a terminal session.
@@ -35,17 +36,14 @@ pub enum TerminalEvent {
     Ended { reason: TerminalEndReason, message: String },
 }
 
-/// The reason why a terminal session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TerminalEndReason {
-    /// The shell has exited.
     Exited,
     /// The container's image has neither `bash` nor `sh`.
     NoShell,
     /// The task has stopped or was removed.
     TaskStopped,
-    /// The connection to the task's node was lost.
     NodeLost,
     /// The engine has refused the session, or the client has violated the protocol.
     Failed,

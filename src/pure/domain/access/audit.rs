@@ -11,7 +11,6 @@ use crate::{NodeId, Timestamp};
 /// The maximum length of a record's text, in bytes.
 const MAX_AUDIT_TEXT_BYTES: usize = 4_000;
 
-/// A record of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditRecord {
     /// The sequence number, starting at 1.
@@ -100,7 +99,6 @@ impl AuditEvent {
         Self { who, manager, action, what, result, ..Self::default() }
     }
 
-    /// Whether the event reports the loss of audit records.
     pub fn is_loss(&self) -> bool {
         self.result == LOST
     }

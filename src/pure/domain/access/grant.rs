@@ -17,7 +17,6 @@ const MAX_LABEL: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RoleGrant {
-    /// The role that this grant gives to an account.
     pub role: AccessRole,
     /// If set, limits the grant to the stack with exactly this name.
     #[serde(default, skip_serializing_if = "Option::is_none")]

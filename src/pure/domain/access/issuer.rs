@@ -4,7 +4,6 @@ use serde::Deserialize;
 
 use super::is_secure_url;
 
-/// An issuer's OpenID Connect discovery document.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct DiscoveryDocument {

@@ -106,7 +106,6 @@ pub struct Jwt<'a> {
     /// The signed part of the token: header and payload.
     pub signed: &'a str,
     pub signature: Vec<u8>,
-    /// The token's claims.
     pub claims: JwtClaims,
 }
 
@@ -179,7 +178,6 @@ impl<'a> Jwt<'a> {
         Err(format!("it is signed with {said:?}, but the issuer's key is for {is}"))
     }
 
-    /// The issuer that the token names.
     pub fn issuer(&self) -> &str {
         self.text("iss")
     }

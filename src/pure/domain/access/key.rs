@@ -17,7 +17,6 @@ pub(super) const CLOCK_SKEW_TOLERANCE: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum KeyKind {
-    /// A TLS client certificate.
     Certificate,
     /// A bearer token in the `Authorization` header.
     Token,
@@ -159,7 +158,6 @@ pub enum AuthenticationError {
          {provider} viewer --claim NAME=VALUE` on a manager"
     )]
     Unmatched { name: String, provider: String },
-    /// An admin has disabled the account.
     #[error("the account {0} is disabled: enable it with `swarm user enable {0}` on a manager")]
     Disabled(String),
     /// The account was suspended automatically when the cluster was restored or recovered.

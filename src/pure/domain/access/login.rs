@@ -11,12 +11,10 @@ pub trait EncryptedSessionState: Serialize + DeserializeOwned {
     /// A domain separator for the encryption, so that one kind of state cannot be passed off as another.
     const PURPOSE: &'static [u8];
 
-    /// Serializes the value to the plaintext that is encrypted.
     fn to_plaintext(&self) -> Option<Vec<u8>> {
         serde_json::to_vec(self).ok()
     }
 
-    /// Deserializes the value from decrypted plaintext.
     fn from_plaintext(plain: &[u8]) -> Option<Self> {
         serde_json::from_slice(plain).ok()
     }

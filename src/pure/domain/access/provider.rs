@@ -18,7 +18,6 @@ use crate::{Extra, Timestamp};
 /// The maximum number of providers per cluster, and of grants per provider. All are stored in one replicated object.
 const MAX_PROVIDERS: usize = 20;
 const MAX_GRANTS: usize = 100;
-/// The maximum length of an identity's display name.
 const MAX_NAME: usize = 120;
 /// Claims that do not identify a project or user, because anyone's token can have the same value.
 const NON_IDENTIFYING_CLAIMS: [&str; 32] = [
@@ -56,7 +55,6 @@ const NON_IDENTIFYING_CLAIMS: [&str; 32] = [
     "xms_edov",
 ];
 
-/// An OpenID Connect identity provider.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct IdentityProvider {
@@ -309,7 +307,6 @@ impl IdentityProvider {
 }
 
 impl FederatedIdentity {
-    /// The display name of the identity.
     pub fn name(&self) -> &str {
         &self.name
     }

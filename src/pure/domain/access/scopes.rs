@@ -8,7 +8,6 @@ const OPENID: &str = "openid";
 const GROUPS: &str = "groups";
 /// The scopes that are requested by default, if the provider lists them.
 const DEFAULT_SCOPES: [&str; 3] = ["email", "profile", GROUPS];
-/// The maximum number of a provider's scopes.
 const MAX_SCOPES: usize = 20;
 const MAX_SCOPE_LENGTH: usize = 100;
 

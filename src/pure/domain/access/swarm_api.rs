@@ -113,7 +113,6 @@ pub(crate) fn check_label(labels: &Labels) -> Result<(), String> {
 }
 
 impl ClusterSpec {
-    /// Whether a mount of the engine's socket gets the API of its node.
     pub fn mounts_node_socket(&self) -> bool {
         self.node_socket == Some(true) && !self.labels.contains_key(LABEL_API)
     }

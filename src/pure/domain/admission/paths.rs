@@ -38,7 +38,6 @@ const SYSTEM: [&str; 15] = [
 /// The access that a mount gives a container to a host path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MountAccess {
-    /// The container can read the path.
     Read,
     /// The container can read and write the path.
     Write,

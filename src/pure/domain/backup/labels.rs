@@ -54,7 +54,6 @@ fn relabelled(mount: &Mount, wanted: &[Mount]) -> Option<Mount> {
     Some(relabelled)
 }
 
-/// Returns the backup labels of a mounted volume.
 pub fn backup_labels_of(mount: &Mount) -> Labels {
     let backup = labels(mount).filter(|(key, _)| key.starts_with(BACKUP_PREFIX));
     backup.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()

@@ -32,7 +32,6 @@ impl DatabasePreset {
         }
     }
 
-    /// The preset's name in labels and messages.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Postgres => "postgres",

@@ -87,7 +87,6 @@ impl RestoreTestStatus {
 /// What loads a dump.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DumpLoader {
-    /// The preset that made the dump.
     Preset,
     /// The command in the label `swarm.backup.load`.
     Command(String),

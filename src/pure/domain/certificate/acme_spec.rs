@@ -59,7 +59,6 @@ impl AcmeSpec {
     /// The directory of Let's Encrypt's staging environment, whose certificates browsers do not trust.
     pub const STAGING: &str = "https://acme-staging-v02.api.letsencrypt.org/directory";
 
-    /// The CA's ACME directory URL.
     pub fn directory(&self) -> &str {
         if self.server.is_empty() { Self::LETS_ENCRYPT } else { &self.server }
     }

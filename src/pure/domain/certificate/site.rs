@@ -47,7 +47,6 @@ impl ProxyCertificateInfo {
         self.names.iter().any(fits)
     }
 
-    /// Whether the certificate is valid at the given time.
     pub fn is_valid(&self, now: Timestamp) -> bool {
         self.from <= now && now < self.until
     }

@@ -3,7 +3,6 @@
 use crate::secret::Sensitive;
 use crate::text::base64;
 
-/// The supported HMAC algorithms.
 const ALGORITHMS: [&str; 4] = ["hmac-sha1", "hmac-sha256", "hmac-sha384", "hmac-sha512"];
 /// The algorithm of a key that names none.
 const DEFAULT_ALGORITHM: &str = "hmac-sha256";

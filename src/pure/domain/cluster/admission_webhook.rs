@@ -11,7 +11,6 @@ use crate::stack::labels::BOOKKEEPING_LABELS;
 use crate::text::units;
 use crate::{Extra, Nanos, ServiceSpec};
 
-/// The maximum number of admission webhooks in a cluster.
 const MAX_WEBHOOKS: usize = 10;
 /// The maximum length of an admission webhook's URL, in bytes.
 const MAX_URL_BYTES: usize = 2_048;

@@ -56,13 +56,10 @@ pub struct Alert {
     pub extra: Extra,
 }
 
-/// The metric that an alert watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AlertMetric {
-    /// The alert watches CPU usage.
     Cpu,
-    /// The alert watches memory usage.
     Memory,
     /// Usage of the fullest file system.
     Disk,
@@ -161,7 +158,6 @@ impl Alert {
         [Self { disk: Some(90), ..about("disk") }, Self { memory: Some(95), ..about("memory") }]
     }
 
-    /// Whether the alert watches nodes.
     pub const fn has_nodes(&self) -> bool {
         self.service.is_empty()
     }
@@ -264,7 +260,6 @@ impl Alert {
 }
 
 impl ClusterSpec {
-    /// The alert that a user has set under a name.
     pub fn alert_named(&self, name: &str) -> Option<&Alert> {
         self.alerts.iter().flatten().find(|alert| alert.name == name)
     }

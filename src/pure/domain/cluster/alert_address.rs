@@ -78,7 +78,6 @@ pub enum AlertProtocol {
     Mail(MailEncryption),
 }
 
-/// A parsed address.
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("AlertAddress({protocol:?})")]
 pub struct AlertAddress {
@@ -194,7 +193,6 @@ impl AlertAddress {
         self.parameter("from").or_else(|| Some(self.login.as_ref()?.0.clone())).unwrap_or_default()
     }
 
-    /// The recipients of mail.
     pub fn recipients(&self) -> Vec<String> {
         let lists = query(&self.uri).filter(|it| it.0 == "to").map(|it| decode(it.1));
         lists.flat_map(|list| Vec::from_iter(list.split(',').map(str::to_owned))).collect()

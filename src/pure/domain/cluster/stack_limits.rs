@@ -95,7 +95,6 @@ fn is_domain(text: &str) -> bool {
 }
 
 impl ClusterSpec {
-    /// Returns the limits that an admin has set for a stack.
     pub fn limits_of_stack(&self, stack: &str) -> Option<&StackLimits> {
         self.stacks.iter().flatten().find(|it| it.name == stack)
     }
@@ -131,7 +130,6 @@ impl ClusterSpec {
         Cow::Owned(spec)
     }
 
-    /// Validates the limits of all stacks.
     pub fn check_stack_limits(&self) -> Result<(), String> {
         let mut names = std::collections::BTreeSet::new();
         for limits in self.stacks.iter().flatten() {

@@ -25,7 +25,6 @@ pub struct Timing {
     pub election_min: Duration,
     /// The maximum Raft election timeout, which is also the leader's lease: openraft adds the lease to the timeout.
     pub election_max: Duration,
-    /// Time between two heartbeats of an agent.
     pub agent_heartbeat: Duration,
     /// Time without a leader after which a manager closes its agents' sessions.
     pub leaderless_max: Duration,

@@ -23,21 +23,12 @@ pub const fn blob_transfer_timeout(bytes: u64) -> Duration {
     MIN_TRANSFER_TIMEOUT.saturating_add(Duration::from_secs(bytes / MIN_TRANSFER_RATE))
 }
 
-/// A manager's request to a node's blob store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobStoreRequest {
     /// Asks for the [`BlobUploadProgress`] of an upload.
-    UploadStatus {
-        /// The namespace that the upload belongs to.
-        namespace: String,
-        /// The digest of the uploaded blob.
-        digest: ContentDigest,
-    },
+    UploadStatus { namespace: String, digest: ContentDigest },
     /// Asks for the [`BlobReceipt`]s of a namespace.
-    Receipts {
-        /// The namespace whose uploads are listed.
-        namespace: String,
-    },
+    Receipts { namespace: String },
     /// Announces the bytes of an upload, which follow in the tunnel. The response is its [`BlobUploadProgress`].
     Upload(BlobUpload),
     /// Asks the node to send a blob in `BlobFrame`s.

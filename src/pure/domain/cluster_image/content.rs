@@ -68,7 +68,6 @@ impl ImagePlatform {
         }
     }
 
-    /// Whether a node can run images of this platform.
     pub fn runs_on(&self, node: &Node) -> bool {
         let platform = Platform { architecture: self.architecture.clone(), os: self.os.clone() };
         node.description.as_ref().is_some_and(|it| platform_matches(&platform, &it.platform))
@@ -82,11 +81,9 @@ impl fmt::Display for ImagePlatform {
     }
 }
 
-/// The config and the layers of an image for one platform.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PlatformImage {
-    /// The platform that the config and the layers are for.
     pub platform: ImagePlatform,
     /// The image's config, a JSON document.
     pub config: BlobDescriptor,
@@ -94,7 +91,6 @@ pub struct PlatformImage {
     pub layers: Vec<ImageLayer>,
 }
 
-/// The content of a cluster image for all its platforms.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImageContent {
@@ -108,7 +104,6 @@ impl PlatformImage {
         std::iter::once(self.config).chain(self.layers.iter().map(|layer| layer.blob))
     }
 
-    /// Returns the OCI image manifest.
     pub fn manifest(&self) -> String {
         let layers: Vec<_> =
             self.layers.iter().map(|it| descriptor(LAYER_MEDIA_TYPE, it.blob, "")).collect();
@@ -119,7 +114,6 @@ impl PlatformImage {
         )
     }
 
-    /// Returns the entry for this platform in the OCI image index.
     fn index_entry(&self) -> String {
         let manifest = self.manifest();
         let blob = BlobDescriptor {
@@ -142,7 +136,6 @@ impl ImageContent {
         self.platforms.iter().flat_map(PlatformImage::blobs).collect()
     }
 
-    /// Returns the OCI image index.
     pub fn index(&self) -> String {
         let mut platforms: Vec<_> = self.platforms.iter().collect();
         platforms.dyn_sort_by_key(|it| &it.platform);

@@ -6,7 +6,6 @@ use serde::Deserialize;
 
 use super::{ContentDigest, ImageContent, PlatformImage};
 
-/// The maximum number of platforms of one image.
 const MAX_PLATFORMS: usize = 8;
 /// The maximum number of layers of an image for one platform. Engines cannot mount more.
 const MAX_LAYERS: usize = 128;
@@ -14,7 +13,6 @@ const MAX_LAYERS: usize = 128;
 const MAX_CONFIG_BYTES: u64 = 4 << 20;
 /// The maximum compressed size in bytes of an image with all its platforms, and so of one blob.
 pub const MAX_IMAGE_BYTES: u64 = 64 << 30;
-/// The maximum number of tags that point to one image.
 pub const MAX_TAGS: usize = 100;
 /// The maximum number of images in the repositories of one stack.
 pub const MAX_IMAGES_PER_NAMESPACE: usize = 1000;
@@ -40,7 +38,6 @@ impl ImageContent {
         self.blobs().iter().fold(0, |sum, blob| sum.saturating_add(blob.size))
     }
 
-    /// Checks the content against the limits of cluster images.
     pub fn check_limits(&self) -> Result<(), String> {
         let count = self.platforms.len();
         if !(1..=MAX_PLATFORMS).contains(&count) {

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::ContentDigest;
 
-/// The registry host in the names of cluster images.
 pub const CLUSTER_REGISTRY: &str = "swarm.invalid";
 /// The registry host in the names under which the engine that builds keeps the latest builds.
 pub const BUILD_REGISTRY: &str = "swarm-build.invalid";
@@ -53,7 +52,6 @@ impl ImageRepository {
         format!("{}/{}", component(stack), component(name)).parse()
     }
 
-    /// Whether the repository is below the stack's name.
     pub fn is_in_stack(&self, stack: &str) -> bool {
         self.namespace() == Some(&component(stack))
     }
@@ -139,7 +137,6 @@ pub struct ClusterImageReference {
     pub repository: ImageRepository,
     /// The tag; it selects the image only if there is no digest, and defaults to `latest`.
     pub tag: Option<String>,
-    /// The digest of the image's index.
     pub digest: Option<ContentDigest>,
 }
 
@@ -203,7 +200,6 @@ pub fn digest_of_engine_name(name: &str) -> Option<ContentDigest> {
     ContentDigest::from_hex(tag.strip_prefix(ENGINE_TAG_PREFIX)?)
 }
 
-/// Whether an image name in the engine is that of a loopback registry.
 pub fn is_loopback_name(name: &str) -> bool {
     name.split_once('/').is_some_and(|(host, repository)| {
         host.starts_with("127.0.0.1:") && repository.starts_with(LOOPBACK_REPOSITORY_PREFIX)

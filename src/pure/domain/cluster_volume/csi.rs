@@ -26,18 +26,12 @@ pub enum CsiSockets {
     /// One process has the node service, the controller service, or both.
     Unified(PathBuf),
     /// Each service has a process of its own.
-    Split {
-        /// The socket of the node service.
-        node: PathBuf,
-        /// The socket of the controller service.
-        controller: PathBuf,
-    },
+    Split { node: PathBuf, controller: PathBuf },
 }
 
 /// One of the two parts of a CSI plugin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CsiService {
-    /// The service that mounts volumes on its node.
     Node,
     /// The service that creates, attaches and deletes volumes.
     Controller,
@@ -97,7 +91,6 @@ impl Node {
     }
 }
 
-/// An idempotent request to a CSI plugin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CsiRequest {
     /// The name of the plugin.
@@ -106,7 +99,6 @@ pub struct CsiRequest {
     pub volume: ClusterVolumeId,
     /// The credentials for the storage system.
     pub secrets: CsiSecrets,
-    /// The call to make.
     pub call: CsiCall,
 }
 
@@ -168,7 +160,6 @@ impl CsiCall {
 pub struct CreateVolumeCall {
     /// The name by which the plugin recognises a repeated call.
     pub name: String,
-    /// The plugin's parameters for the volume.
     pub parameters: Labels,
     /// How tasks will use the volume.
     pub access_mode: VolumeAccessMode,
@@ -186,7 +177,6 @@ pub struct CreateVolumeCall {
 /// The arguments for asking whether a volume exists and supports an access mode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ValidateVolumeCall {
-    /// The user's description of the volume.
     pub volume: ProvisionedVolume,
     /// How tasks will use the volume.
     pub access_mode: VolumeAccessMode,
@@ -195,11 +185,9 @@ pub struct ValidateVolumeCall {
 /// The arguments of the calls that concern a volume on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachmentCall {
-    /// The plugin's description of the volume.
     pub volume: ProvisionedVolume,
     /// How tasks use the volume.
     pub access_mode: VolumeAccessMode,
-    /// The plugin's ID for the node.
     pub node_id: String,
     /// The attachment that the call belongs to. A node ignores a delayed call for an earlier one.
     pub generation: AttachmentGeneration,
@@ -280,7 +268,6 @@ pub struct ProvisionedSnapshot {
 pub struct CsiError {
     /// What the failure says about the effect of the call.
     pub kind: CsiErrorKind,
-    /// The message for users.
     pub message: String,
     /// Whether the plugin itself has ended an indeterminate call, so that the call is not still in progress. This is not stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -58,7 +58,6 @@ pub struct ClusterVolumeRequest {
     pub usage: VolumeUsage,
 }
 
-/// A cluster volume that the scheduler has assigned to a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AssignedClusterVolume {
     /// The source of the task's mounts of the volume, as written in the service's spec.

@@ -30,7 +30,6 @@ pub struct ClusterVolumeSpec {
     /// The settings that local volumes lack.
     #[serde(rename = "ClusterVolumeSpec")]
     pub options: ClusterVolumeOptions,
-    /// The snapshot whose data the new volume gets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_snapshot: Option<SnapshotReference>,
     /// The storage class from which the volume has its driver and plugin settings; empty for none.

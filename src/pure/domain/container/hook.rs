@@ -48,7 +48,6 @@ impl HookKind {
     }
 }
 
-/// One action of a lifecycle hook.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HookAction {
     /// A command in the container; exit code 0 is a success.
@@ -58,7 +57,6 @@ pub enum HookAction {
     Sleep(Duration),
 }
 
-/// A command that a hook runs in the container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HookCommand {
     /// The program and its arguments.
@@ -78,10 +76,8 @@ pub struct HookActionSpec {
     /// The program and its arguments.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
-    /// The user that runs the command.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub user: String,
-    /// The working directory of the command.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub working_dir: String,
     /// Additional environment variables, as `NAME=value`.
@@ -90,7 +86,6 @@ pub struct HookActionSpec {
     /// A URL to request instead of running a command, such as `http://:8080/drain`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub http: String,
-    /// The headers of the HTTP request.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
     /// The number of seconds to sleep instead of running a command.

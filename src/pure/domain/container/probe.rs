@@ -51,13 +51,11 @@ impl ProbeKind {
         }
     }
 
-    /// The label that defines the probe's handler.
     pub fn label(self) -> String {
         format!("{PREFIX}{}", self.as_str())
     }
 }
 
-/// The probes of a service's tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Probes {
     pub startup: Option<Probe>,
@@ -72,7 +70,6 @@ pub struct Probe {
     pub handler: ProbeHandler,
     /// The time between two attempts.
     pub interval: Duration,
-    /// The timeout of one attempt.
     pub timeout: Duration,
     /// The failure threshold: consecutive failures after which the probe has failed.
     pub failures: u32,
@@ -82,7 +79,6 @@ pub struct Probe {
     pub delay: Duration,
     /// A task that is not ready for this long counts as a failure of the update that started it.
     pub deadline: Duration,
-    /// Headers of the HTTP request.
     pub headers: BTreeMap<String, String>,
 }
 
@@ -97,7 +93,6 @@ pub enum ProbeHandler {
         /// The path, with the query.
         path: String,
     },
-    /// A TCP connection to a port.
     Tcp(u16),
     /// A request of the gRPC health checking protocol.
     Grpc {

@@ -199,14 +199,11 @@ impl DockerConfig {
     }
 }
 
-/// The exit status and output of a Docker credential helper.
 #[derive(Clone, Copy, Debug)]
 pub struct CredentialHelperOutput<'a> {
     /// Whether the helper exited with status 0.
     pub is_success: bool,
-    /// The helper's standard output.
     pub output: &'a [u8],
-    /// The helper's standard error.
     pub stderr: &'a [u8],
 }
 

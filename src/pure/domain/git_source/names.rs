@@ -59,7 +59,6 @@ validated_text! {
 /// The protocol with which a git repository is fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GitTransport {
-    /// HTTP over TLS.
     Https,
     /// SSH, written as `ssh://USER@HOST/PATH` or `USER@HOST:PATH`.
     Ssh,
@@ -82,7 +81,6 @@ impl GitTransport {
 }
 
 impl GitUrl {
-    /// Returns the protocol of the URL.
     pub fn transport(&self) -> GitTransport {
         split_url(&self.0).map_or(GitTransport::Ssh, |(transport, ..)| transport)
     }

@@ -22,14 +22,12 @@ const MAX_SPEC_BYTES: usize = 64 << 10;
 #[serde(rename_all = "PascalCase")]
 #[expect(clippy::struct_excessive_bools, reason = "one per flag")]
 pub struct GitSourceSpec {
-    /// The URL of the repository.
     pub url: GitUrl,
     /// The branch to follow; the repository's default branch if absent.
     pub branch: Option<GitBranch>,
     /// The paths of the stack's files in the repository; the Compose file at its root if empty.
     #[serde(default)]
     pub files: Vec<String>,
-    /// The Compose profiles to enable.
     #[serde(default)]
     pub profiles: Vec<String>,
     /// The variables for interpolation, which take precedence over the stack's stored variables and the repository's `.env`.

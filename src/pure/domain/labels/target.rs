@@ -4,7 +4,6 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LabelTarget {
     Service,
-    /// The label is set on a container of a task.
     Container,
     /// A volume, or the volume options of a mount.
     Volume,

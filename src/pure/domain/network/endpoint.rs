@@ -44,7 +44,6 @@ pub struct EndpointSet {
     pub endpoints: Vec<Endpoint>,
     /// The service's virtual IP, which is load-balanced across its tasks; absent with `dnsrr`.
     pub vip: Option<Ipv4Addr>,
-    /// The load-balancing algorithm for new connections.
     #[serde(skip)]
     pub balance: BalanceAlgorithm,
     /// Addresses of the healthy instances of an external service, in order.
@@ -55,7 +54,6 @@ pub struct EndpointSet {
     /// The virtual IP's ports that map to different container ports.
     #[serde(skip)]
     pub port_mappings: VipPortMappings,
-    /// The service's network policy rules.
     #[serde(skip)]
     pub rules: Vec<NetworkRule>,
     /// How the reverse proxy forwards calls from other services; absent if they do not go through it.
@@ -99,9 +97,7 @@ pub fn vip_port_mappings(labels: &Labels) -> Result<VipPortMappings, String> {
 /// One entry of [`LABEL_PORTS`]: a port of the virtual IP and the container port that it maps to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VipPortMapping {
-    /// The transport protocol of both ports.
     pub protocol: Protocol,
-    /// The port of the virtual IP.
     pub port: u16,
     pub target_port: u16,
 }
@@ -232,9 +228,7 @@ pub struct Endpoint {
     pub task: TaskId,
     /// The replica slot of the task that this endpoint belongs to.
     pub slot: Slot,
-    /// The node that runs the task.
     pub node: NodeId,
-    /// The task's address on the network.
     pub addr: IpAddr,
     /// Whether the service's DNS names resolve to the task. The task must be running and healthy, and its desired state
     /// must be running. A task on an unreachable node is used only if the service has no other task that is more likely

@@ -29,7 +29,6 @@ const PREFIX_MIN: u8 = 16;
 pub struct Subnet6 {
     /// The first address of the IPv6 subnet.
     pub base: Ipv6Addr,
-    /// Prefix length.
     pub prefix: u8,
 }
 
@@ -51,7 +50,6 @@ impl Subnet6 {
         Self { base: Ipv6Addr::from(u128::from(bits) << 64), prefix: 64 }
     }
 
-    /// Whether an address is in the subnet.
     pub fn contains(self, addr: Ipv6Addr) -> bool {
         network_address(addr, self.prefix) == self.base
     }

@@ -23,7 +23,6 @@ pub const MAX_RULES: usize = 1_000;
 #[deprecated(note = "use `MAX_RULES`")]
 pub const RULES_MAX: usize = MAX_RULES;
 
-/// A destination protocol and port.
 pub type RulePort = (Protocol, u16);
 
 /// The source or destination selector of a network policy rule.
@@ -33,9 +32,7 @@ pub enum RulePeer {
     Service(String),
     /// All services.
     Any,
-    /// All hosts of the cluster.
     Hosts,
-    /// Everything outside of the cluster.
     Outside,
     /// Addresses outside of the cluster's networks.
     Subnet(Subnet),
@@ -47,7 +44,6 @@ pub enum RuleVerdict {
     /// The rule allows matching connections. An allow rule also makes deny the default for comparable traffic: for
     /// example, once one service is allowed to reach a destination, other services are denied.
     Allow,
-    /// Denies matching connections.
     Deny,
 }
 
@@ -69,9 +65,7 @@ pub struct NetworkRule {
 pub enum ConnectionPeer<'a> {
     /// A task of the named service. The empty name stands for any service that no rule mentions.
     Service(&'a str),
-    /// A host of the cluster.
     Host(Ipv4Addr),
-    /// An address outside the cluster.
     Outside(Ipv4Addr),
 }
 
@@ -83,7 +77,6 @@ pub struct ProtectedDestinations {
     pub addresses: Vec<Subnet>,
     /// The protected IPv6 ranges, which no rule can allow.
     pub addresses6: Vec<Subnet6>,
-    /// The protected ports of the cluster's hosts.
     pub ports: Vec<RulePort>,
 }
 
@@ -313,7 +306,6 @@ impl NetworkRule {
     }
 }
 
-/// Parses the rules in a service's labels.
 pub fn rules_from_labels(labels: &Labels) -> Result<Vec<NetworkRule>, String> {
     let text = labels.get(LABEL_RULES).map_or("", String::as_str);
     let rules = text.split(',').map(str::trim).filter(|rule| !rule.is_empty());

@@ -30,7 +30,6 @@ const MAX_REQUESTS_RANGE: RangeInclusive<u32> = 1..=RequestPolicy::MAX_REQUESTS;
 /// What the nodes need to know about a service whose calls go through their reverse proxies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceTraffic {
-    /// The settings from the service's labels.
     pub settings: TrafficSettings,
     /// The services that respond to the calls, such as the service and its canary, each with its share in millionths.
     pub shares: BTreeMap<ServiceId, u32>,
@@ -176,7 +175,6 @@ pub fn edit_http_ports(labels: &mut Labels, add: &[u16], remove: &[u16]) {
     }
 }
 
-/// Whether a service's labels name a port as an HTTP port.
 pub fn has_http_port(labels: &Labels, port: u16) -> bool {
     read_http_ports(labels).is_ok_and(|ports| ports.contains(&port))
 }

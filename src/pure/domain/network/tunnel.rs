@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::NodeId;
 use crate::text::base64;
 
-/// The public key of a node's tunnel.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TunnelKey(pub [u8; 32]);
@@ -55,7 +54,6 @@ impl TunnelEndpoint {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RelayEndpoint {
-    /// The relay's public key.
     pub key: TunnelKey,
     /// The public endpoints of the nodes that have registered at the relay.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -9,7 +9,6 @@ pub const REPLACE_NODE: &str = "run `swarm node replace NODE` on a working manag
 pub const DISK_BEFORE_PROMOTION: &str = "this node is one of the managers, but has a worker's certificate, so its disk is \
     older than its promotion";
 
-/// The error for a request of a node that was removed.
 pub const NODE_REMOVED: &str =
     "this node was removed from the swarm; run `swarm leave --force` on it, then join again";
 

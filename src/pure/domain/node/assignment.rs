@@ -32,13 +32,9 @@ pub struct AssignmentSet {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AssignmentItemKey {
     Task(TaskId),
-    /// A version of a service's spec that a task of this node runs.
     SpecVersion(ServiceId, VersionNumber),
-    /// A secret that a task of this node uses.
     Secret(SecretId),
-    /// A config that a task of this node uses.
     Config(ConfigId),
-    /// A network that this node takes part in.
     Network(NetworkId),
     /// The gateway of any node, including this one, in a network that this node takes part in.
     NetworkNode(NetworkId, NodeId),
@@ -55,17 +51,12 @@ pub enum AssignmentItem {
     Task(Arc<Task>),
     /// A version of a service's spec that a task of this node runs.
     SpecVersion(Arc<SpecVersion>),
-    /// A secret that a task of this node uses.
     Secret(Arc<Secret>),
-    /// A config that a task of this node uses.
     Config(Arc<Config>),
-    /// A network that this node takes part in.
     Network(Arc<Network>),
-    /// A node's gateway in a network.
     NetworkNode(Arc<NetworkNode>),
     /// A node of the cluster, this one included.
     Peer(Arc<OverlayPeer>),
-    /// The endpoints of a service in a network.
     Endpoints(Arc<EndpointSet>),
     /// The lease of a volume whose current copy or standby copy is on this node.
     VolumeLease(Arc<VolumeLease>),
@@ -200,7 +191,6 @@ impl AssignmentSet {
         }
     }
 
-    /// The spec version that a task runs.
     pub fn spec(&self, service: ServiceId, number: VersionNumber) -> Option<&Arc<SpecVersion>> {
         match self.items.get(&AssignmentItemKey::SpecVersion(service, number)) {
             Some(AssignmentItem::SpecVersion(version)) => Some(version),
@@ -216,7 +206,6 @@ impl AssignmentSet {
         }
     }
 
-    /// The secrets that this node needs.
     pub fn secrets(&self) -> impl Iterator<Item = &Arc<Secret>> {
         let [first, last] = [SecretId::MIN, SecretId::MAX].map(AssignmentItemKey::Secret);
         self.between(first, last).filter_map(|item| match item {
@@ -233,7 +222,6 @@ impl AssignmentSet {
         }
     }
 
-    /// The configs that this node needs.
     pub fn configs(&self) -> impl Iterator<Item = &Arc<Config>> {
         let [first, last] = [ConfigId::MIN, ConfigId::MAX].map(AssignmentItemKey::Config);
         self.between(first, last).filter_map(|item| match item {
@@ -242,7 +230,6 @@ impl AssignmentSet {
         })
     }
 
-    /// The networks the node takes part in.
     pub fn networks(&self) -> impl Iterator<Item = &Arc<Network>> {
         let [first, last] = [NetworkId::MIN, NetworkId::MAX].map(AssignmentItemKey::Network);
         self.between(first, last).filter_map(|item| match item {
@@ -270,7 +257,6 @@ impl AssignmentSet {
         })
     }
 
-    /// A node's gateway in a network.
     pub fn network_node(&self, network: NetworkId, node: NodeId) -> Option<&Arc<NetworkNode>> {
         match self.items.get(&AssignmentItemKey::NetworkNode(network, node)) {
             Some(AssignmentItem::NetworkNode(part)) => Some(part),
@@ -303,7 +289,6 @@ impl AssignmentSet {
         })
     }
 
-    /// The endpoints of all services in a network.
     pub fn endpoints_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<EndpointSet>> {
         let [first, last] = [ServiceId::MIN, ServiceId::MAX].map(|end| (network, end));
         self.endpoints.range(first..=last).map(|(_, set)| set)

@@ -126,7 +126,6 @@ pub enum TunnelPortReport {
 /// The state of a node's reverse proxy process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProxyStatus {
-    /// The routes that the proxy is to serve.
     pub routes: Arc<RouteTable>,
     /// The tasks of those backend pools in which no task passes the reverse proxy's health check.
     pub unhealthy_tasks: BTreeSet<TaskId>,

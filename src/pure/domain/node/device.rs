@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::container::device_request::ALL_DEVICES;
 use crate::container::resources::{GenericResource, Reservations, Resources};
 
-/// The maximum number of device names that a node reports.
 pub const MAX_NODE_DEVICES: usize = 512;
 
 /// One name under which a node offers hardware. A GPU usually has several: its index, its UUID, and `all`.
@@ -19,7 +18,6 @@ pub struct Device {
     pub source: DeviceSource,
     /// The CDI kind, such as `nvidia.com/gpu`, or the kind of the generic resource.
     pub kind: String,
-    /// The device's name within its kind.
     pub name: String,
     /// The device nodes on the host that belong to the device, such as `/dev/nvidia0`; empty if none are known.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

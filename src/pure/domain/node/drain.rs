@@ -22,7 +22,6 @@ pub enum TaskRelocationOutcome {
     WaitsForBudget,
     /// The task keeps running until its replacement is ready on another node.
     WaitsForReplacement,
-    /// The task's container is stopping.
     Stopping,
     /// The task stops and is not replaced.
     Stops,

@@ -20,14 +20,11 @@ pub struct ReplacementHold {
 #[serde(rename_all = "PascalCase")]
 pub struct SilentNodeProbe {
     pub node: NodeId,
-    /// A network in which that node has tasks.
     pub network: NetworkId,
-    /// Whether its host responds.
     pub responds: bool,
 }
 
 impl SilentNodeProbe {
-    /// The maximum number of results that a node reports.
     pub const MAX_REPORTED: usize = 512;
 }
 

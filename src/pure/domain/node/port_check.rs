@@ -32,7 +32,6 @@ pub struct PortProbe {
     pub destination: SocketAddr,
 }
 
-/// The protocol of a port that a port check probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PortProtocol {
     /// The probe succeeds if the sender can connect.

@@ -13,7 +13,6 @@ const HUB: [&str; 3] = ["docker.io/library/", "index.docker.io/", "docker.io/"];
 /// The images that the swarm has pulled on one node, by image ID.
 pub type PulledImages = BTreeMap<String, PulledImage>;
 
-/// An image that the swarm has pulled.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PulledImage {

@@ -74,7 +74,6 @@ impl Usage {
     }
 }
 
-/// The usage of a node and its tasks at one time.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct NodeUsage {
     /// The node whose resource usage was measured.
@@ -83,7 +82,6 @@ pub struct NodeUsage {
     pub at: Timestamp,
     /// The usage of the whole machine.
     pub host: Usage,
-    /// The usage of the node's running tasks.
     pub tasks: BTreeMap<TaskId, Usage>,
     /// The fullest file system to which tasks or this program write; absent if unknown.
     pub disk: Option<Disk>,
@@ -204,9 +202,7 @@ pub struct DirectoryDiskSpace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DataDirectoryKind {
-    /// The images and containers of the container engine.
     Engine,
-    /// The volumes of the container engine.
     Volumes,
     /// The daemon's state, with the Raft log and the blobs of cluster images.
     Daemon,
@@ -269,7 +265,6 @@ impl NodeUsage {
     }
 }
 
-/// A request for the usage of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct UsageQuery {
     /// The tasks to report, and the nodes that run them; all tasks if empty.
@@ -293,7 +288,6 @@ pub enum UsageReportKind {
     /// The usage of nodes, and the connections that they forward to services.
     Nodes,
     ServiceTotals,
-    /// The connections between services.
     Connections,
     Routes,
     /// The packets that the network policy has denied.

@@ -48,7 +48,6 @@ impl RouteAddress {
         Ok(Self { host, path: path.to_owned(), https })
     }
 
-    /// The rule that matches this address.
     pub fn rule(&self) -> RouteRule {
         let host = RouteRule::Host(self.host.clone());
         if self.path.is_empty() {

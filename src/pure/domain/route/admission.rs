@@ -16,7 +16,6 @@ use crate::Labels;
 /// managers add.
 #[derive(Clone, Copy, Debug)]
 pub struct RouteChangeByDeployer<'a> {
-    /// The name of the service.
     pub service: &'a str,
     /// The service's routing labels after the change.
     pub labels: &'a Labels,

@@ -29,7 +29,6 @@ pub fn parse_host(text: &str) -> Result<String, String> {
     })
 }
 
-/// Returns the routing labels that stand for the dashboard at a host name.
 pub fn labels(host: &str) -> Labels {
     [(ROUTE.to_owned(), host.to_owned())].into()
 }

@@ -51,7 +51,6 @@ pub(super) fn read(own: &mut RoutingLabelGroup) -> Result<ForwardAuth, String> {
     Ok(auth)
 }
 
-/// Parses the URL of an auth service.
 pub(super) fn parse(address: &str) -> Result<ForwardAuth, String> {
     let bad =
         || format!("{address} is not a URL such as http://authelia:9091/api/authz/forward-auth");

@@ -14,7 +14,6 @@ const PREFIX: &str = "loadbalancer.healthcheck.";
 /// An active HTTP health check of a backend pool.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolHealthCheck {
-    /// The path to request.
     pub path: String,
     /// The interval between checks, in seconds.
     pub interval: u32,
@@ -28,7 +27,6 @@ pub struct PoolHealthCheck {
     pub scheme: Option<BackendScheme>,
     /// The request's host; the task's address if absent.
     pub host: Option<String>,
-    /// Further request headers.
     pub headers: BTreeMap<String, String>,
     /// The status of a healthy task; any from 200 to 399 if absent.
     pub status: Option<u16>,

@@ -63,14 +63,12 @@ impl RoutingLabelGroup {
 pub(super) struct LabelDiagnostics<'a> {
     /// All diagnostics of the route table.
     pub(super) all: &'a mut Vec<RouteDiagnostic>,
-    /// The service whose routing labels are being parsed.
     pub(super) service: &'a str,
     /// The common key prefix of the labels of the router, pool or middleware that is being parsed.
     pub(super) label: &'a str,
 }
 
 impl LabelDiagnostics<'_> {
-    /// Reports a label that is ignored.
     pub(super) fn ignore(&mut self, setting: &str, text: impl Into<String>) {
         let note = self.note(setting, text.into());
         self.all.push(note);

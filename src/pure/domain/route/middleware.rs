@@ -245,7 +245,6 @@ fn headers(own: &mut RoutingLabelGroup) -> Result<Vec<Middleware>, String> {
     Ok(redirect.into_iter().chain(cors).chain(fields).collect())
 }
 
-/// Whether a name and value form a valid HTTP header.
 pub(super) fn is_valid_header(name: &str, value: &str) -> bool {
     let is_sign = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
     !name.is_empty()

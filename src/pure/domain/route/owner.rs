@@ -9,10 +9,8 @@ use crate::{Labels, ServiceSpec};
 /// The proxy that serves Traefik labels: the built-in one, or a Traefik service in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TraefikLabelOwner {
-    /// The built-in reverse proxy.
     #[default]
     BuiltInProxy,
-    /// A Traefik that runs as a service in the cluster.
     TraefikService,
 }
 

@@ -22,7 +22,6 @@ const MAX_ALLOWED_RANGES: usize = 32;
 /// The paused host names and wildcards, in lower case.
 pub type PausedHosts = BTreeMap<String, HostPause>;
 
-/// The settings of a paused host name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostPause {

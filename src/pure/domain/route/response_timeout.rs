@@ -14,7 +14,6 @@ pub const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Parses the value of the label that sets a route's response timeout.
 pub(super) fn parse(text: &str) -> Result<Duration, String> {
     let timeout = DurationSyntax::Extended.parse(text.trim()).ok();
     timeout

@@ -8,7 +8,6 @@ use super::RouteRule;
 /// parsed.
 const MAX_DEPTH: usize = 16;
 
-/// Parses a routing rule in Traefik's syntax.
 pub(super) fn parse(text: &str) -> Result<RouteRule, String> {
     let mut parser = RuleParser { rest: text, depth: 0 };
     let rule = parser.any()?;

@@ -61,7 +61,6 @@ impl<'a> RoutedService<'a> {
         self.name == DASHBOARD_SERVICE
     }
 
-    /// Whether an admin wrote the service's routing labels.
     pub(super) const fn is_by_admin(&self) -> bool {
         self.origin.claims.author.is_admin()
     }

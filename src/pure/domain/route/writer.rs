@@ -18,7 +18,6 @@ pub enum RouteSettingValue<T> {
 }
 
 impl RouteSettingValue<BackendScheme> {
-    /// The scheme's text in a label.
     pub fn text(&self) -> &str {
         match self {
             Self::Typed(BackendScheme::Http | BackendScheme::ManagerApi) => "http",
@@ -29,7 +28,6 @@ impl RouteSettingValue<BackendScheme> {
     }
 }
 
-/// The settings that apply to all routes of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteSettings {
     /// The client addresses and subnets that have access.
@@ -42,7 +40,6 @@ pub struct RouteSettings {
     pub request_headers: BTreeMap<String, String>,
     /// The protocol that the reverse proxy uses to connect to the service's tasks.
     pub scheme: Option<RouteSettingValue<BackendScheme>>,
-    /// Whether sessions are sticky.
     pub sticky: Option<RouteSettingValue<bool>>,
 }
 

@@ -67,7 +67,6 @@ fn mask_mount_options(text: &str) -> String {
     format!("{start}{MOUNT_OPTIONS_MARKER}{}{cause}", shown.join(","))
 }
 
-/// Masks the user and password of each URL in a text.
 pub fn mask_url_passwords(text: &str) -> String {
     let mut parts = text.split("://");
     let mut masked = parts.next().unwrap_or_default().to_owned();

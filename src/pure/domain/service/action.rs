@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::ServiceSpec;
 
-/// An action on a whole service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "Kind", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
 pub enum ServiceAction {
@@ -26,7 +25,6 @@ pub enum ServiceAction {
     Start,
     /// Changes the image or the environment variables of the main container.
     Update(ContainerEdit),
-    /// Starts a run of a job.
     Run,
     /// Sets the percentage of clients that the service's canary gets.
     SetCanaryShare {
@@ -34,7 +32,6 @@ pub enum ServiceAction {
     },
     /// Updates the service to its canary's version, and removes the canary once the update has completed.
     PromoteCanary,
-    /// Removes the service's canary.
     AbortCanary,
     Remove,
 }

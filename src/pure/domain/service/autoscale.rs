@@ -23,14 +23,11 @@ const TOLERANCE_PERCENT: u128 = 10;
 /// One CPU, in billionths.
 const CPU: u64 = 1_000_000_000;
 
-/// A service's autoscaling policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct Autoscale {
-    /// The minimum number of replicas.
     #[serde(default = "one")]
     pub min: u64,
-    /// The maximum number of replicas.
     pub max: u64,
     /// Target for CPU time, in percent; CPU time is ignored if absent.
     #[serde(rename = "CPU", default, skip_serializing_if = "Option::is_none")]
@@ -76,7 +73,6 @@ pub struct AutoscaleState {
     pub message: String,
 }
 
-/// The total usage of a service's tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct ServiceUsage {
     /// Number of tasks that were measured.

@@ -47,7 +47,6 @@ impl CronSchedule {
         Ok(Self { zone: zone.parse()?, cron: cron.parse()? })
     }
 
-    /// The name of the schedule's time zone.
     pub fn zone(&self) -> &str {
         self.zone.as_str()
     }

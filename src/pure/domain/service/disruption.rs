@@ -140,7 +140,6 @@ impl DisruptionBudget {
 /// A service's available replicas, compared with the number that its disruption budget requires.
 #[derive(Clone, Debug)]
 pub struct DisruptionStatus {
-    /// The desired number of replicas.
     pub replicas: u64,
     /// The number of replicas that must stay available.
     pub required: u64,

@@ -46,7 +46,6 @@ pub struct DistributionInspect {
 }
 
 impl DistributionInspect {
-    /// Returns the digest that the image's tag refers to.
     pub fn digest(&self) -> &str {
         &self.descriptor.digest
     }

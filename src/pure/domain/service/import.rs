@@ -45,7 +45,6 @@ impl ImportedReplica {
 }
 
 impl ImportedReplicaState {
-    /// Returns the state of the task that stands for the replica in the cluster.
     pub const fn task_state(self) -> TaskState {
         match self {
             Self::Running => TaskState::New,

@@ -62,14 +62,12 @@ pub struct Registration {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExternalInstance {
     pub at: SocketAddrV4,
-    /// The registration that the client sent.
     pub registration: Registration,
     /// The ID and the URL under which the client has registered the instance.
     pub alias: ExternalInstanceIdAndUrl,
     /// When the instance expires and is removed. The value is zero if the instance has no time to live (TTL), or if a new
     /// TTL has not started yet.
     pub expires_at: Timestamp,
-    /// The result of the instance's health checks.
     pub health: InstanceHealth,
     /// When the instance's health status last changed.
     pub since: Timestamp,
@@ -86,7 +84,6 @@ pub struct ExternalInstanceIdAndUrl {
     pub endpoint: String,
 }
 
-/// The health of an instance of an external service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum InstanceHealth {
     /// The instance passes its check, or has none.
@@ -124,7 +121,6 @@ pub struct ExternalInstanceHealthCheck {
 /// The action that checks the health of an external service's instance: a TCP connection, an HTTP request or a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckAction {
-    /// Opens a TCP connection.
     Tcp,
     /// Sends an HTTP request for a path; status 200 to 399 is a success.
     Http(String),

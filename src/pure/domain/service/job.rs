@@ -33,7 +33,6 @@ const DEFAULT_CRON_RETRIES: u64 = 3;
 /// The schedule of a cron job, parsed from its labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobSchedule {
-    /// The times at which runs are due.
     pub times: CronJobTimes,
     /// The cron expression and its time zone, for display.
     pub text: String,
@@ -41,7 +40,6 @@ pub struct JobSchedule {
     pub overlap: OverlapPolicy,
     /// A run that would start later than this after its due time is skipped.
     pub deadline: Option<Nanos>,
-    /// Whether scheduled runs are suspended.
     pub suspended: bool,
 }
 
@@ -86,7 +84,6 @@ pub struct CronJobRun {
     pub number: u64,
     /// The scheduled time; zero if a user started the run manually.
     pub due: Timestamp,
-    /// When the run began.
     pub began: Timestamp,
     /// When the run ended; zero while it is in progress.
     pub ended: Timestamp,
@@ -97,14 +94,12 @@ pub struct CronJobRun {
 }
 
 impl CronJobRun {
-    /// Whether the run is in progress.
     pub const fn is_active(&self) -> bool {
         self.ended.0 == 0
     }
 }
 
 impl CronJobHistory {
-    /// The runs that are in progress.
     pub fn active_runs(&self) -> impl Iterator<Item = &CronJobRun> {
         self.runs.iter().filter(|run| run.is_active())
     }
@@ -196,7 +191,6 @@ fn duration_label(labels: &Labels, name: &str) -> Result<Option<Nanos>, String> 
     nanos.map(|nanos| Some(Nanos(nanos))).ok_or_else(wrong)
 }
 
-/// A setting of a job that is written to a label.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobLabelSetting {
     /// The cron expression, as the user wrote it.
@@ -228,7 +222,6 @@ impl JobLabelSetting {
     }
 }
 
-/// Removes the labels of a job's schedule and of all its settings.
 pub fn remove_schedule(labels: &mut Labels) {
     labels.retain(|label, _| !label.starts_with(LABEL_SCHEDULE));
 }

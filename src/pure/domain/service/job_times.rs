@@ -12,7 +12,6 @@ const INTERVAL_PREFIX: &str = "@every";
 /// The shortest interval between two runs. Each run is a write to the replicated state and starts a container.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The times at which the runs of a cron job are due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CronJobTimes {
     /// Runs are due at the times that a cron expression matches.

@@ -36,7 +36,6 @@ impl Default for Mode {
     }
 }
 
-/// The concurrency and the total completions of a replicated job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobConcurrencyAndCompletions {
     /// Highest number of tasks that run at a time.

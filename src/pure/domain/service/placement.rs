@@ -80,9 +80,7 @@ pub struct SpreadOver {
 /// A label that a spread preference can name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpreadLabelKey<'a> {
-    /// A label that users give to the node.
     Node(&'a str),
-    /// A label of the node's engine.
     Engine(&'a str),
 }
 

@@ -22,7 +22,6 @@ pub struct ReplicaCounts {
     pub wanted: u64,
     /// Slots whose task has completed and will not be restarted.
     pub completed: u64,
-    /// Slots that a user has stopped.
     pub stopped: u64,
     /// All slots of the service.
     pub total: u64,
@@ -40,21 +39,17 @@ pub enum DesiredReplicas<P> {
         /// The maximum number of slots that run concurrently.
         at_once: u64,
     },
-    /// One slot on each of these nodes.
     OnNodes(BTreeSet<P>),
 }
 
 /// The fields of a task that determine the state of the replica (task slot) to which it belongs.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaTaskSummary<'a, P> {
-    /// The slot that the task fills.
     pub slot: P,
-    /// When the task was created.
     pub created_at: Timestamp,
     /// When the task ended, if it has.
     pub ended_at: Timestamp,
     pub desired: TaskState,
-    /// The task's observed state.
     pub state: TaskState,
     pub error: &'a str,
 }
@@ -70,7 +65,6 @@ pub enum ReplicaState<'a> {
     Vacant,
     /// The last task completed and will not be replaced.
     Completed,
-    /// A user has stopped the slot.
     Stopped,
     /// The last task failed with this error and will not be replaced.
     GivenUp(&'a str),

@@ -45,7 +45,6 @@ pub enum ResponseCheckState {
 #[serde(default, rename_all = "PascalCase")]
 pub struct ResponseSummary {
     pub count: ErrorCount,
-    /// The route of the latest error.
     pub route: String,
     /// The task that has last responded with an error.
     pub task: Option<TaskId>,

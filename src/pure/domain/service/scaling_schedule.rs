@@ -39,7 +39,6 @@ impl ScalingSchedule {
         "UTC".to_owned()
     }
 
-    /// Validates the schedule.
     pub fn check(&self) -> Result<(), String> {
         let cron = |name, text: &str| {
             CronSchedule::new(text, "UTC").map_err(|wrong| format!("schedule: {name}: {wrong}"))

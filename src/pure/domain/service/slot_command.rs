@@ -59,7 +59,6 @@ impl Service {
         self.slot_commands.iter().find(|command| command.slot == slot)?.to
     }
 
-    /// The slots that a user has stopped.
     pub fn stopped_slots(&self) -> impl Iterator<Item = Slot> + '_ {
         let stopped = self
             .slot_commands
@@ -68,7 +67,6 @@ impl Service {
         stopped.map(|command| command.slot)
     }
 
-    /// Whether a user has stopped a slot.
     pub fn is_stopped(&self, slot: Slot) -> bool {
         self.stopped_slots().any(|stopped| stopped == slot)
     }

@@ -12,7 +12,6 @@ use super::update_cause::RollbackOrigin;
 use super::versions::TaskSpecDifference;
 use crate::stack::labels::LABEL_LAST_DEPLOY;
 
-/// The maximum number of fields that a message names.
 const MAX_NAMED_FIELDS: usize = 4;
 
 /// A change of a service's spec. Both specs are the same for a service that a deployment leaves as it is.

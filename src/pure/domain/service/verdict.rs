@@ -37,7 +37,6 @@ pub struct Verdict {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<TaskFailure>,
     pub convergence: Convergence,
-    /// What is left of the monitor period.
     pub monitor_left: Nanos,
 }
 

@@ -14,7 +14,6 @@ pub const MAX_DEPLOY_FILES_BYTES: usize = 256 << 10;
 /// An immutable part of a stack's history, which all deployments that contain it share.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StackContent {
-    /// The stack whose history contains this content.
     pub stack: StackId,
     /// The content's ID: the first half of the SHA-256 digest of its body.
     pub id: StackContentId,
@@ -25,9 +24,7 @@ pub struct StackContent {
 /// The data in a part of a stack's history.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum StackContentBody {
-    /// The files of a deployment.
     Files(Vec<DeployFile>),
-    /// One version of a service.
     Service(Arc<RecordedService>),
     /// The list of a deployment's services and networks.
     Index(SnapshotIndex),

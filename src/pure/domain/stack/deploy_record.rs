@@ -18,7 +18,6 @@ pub const DEPLOY_LEASE: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DeployRecord {
-    /// The deployment's number in the history of its stack.
     pub number: DeployNumber,
     /// The authenticated account or local user who deployed. For changes without a deployment, all who made them, with commas.
     pub author: String,
@@ -168,7 +167,6 @@ impl DeployOutcome {
     }
 }
 
-/// The stack files in the record of a deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecordedFiles {
     /// The deployment was made without files.

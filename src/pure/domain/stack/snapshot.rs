@@ -34,13 +34,11 @@ pub struct SnapshotIndex {
     pub networks: Vec<RecordedNetwork>,
 }
 
-/// A service as the history of its stack records it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RecordedService {
     /// The service's spec without registry credentials. Networks are referred to by name.
     pub spec: ServiceSpec,
-    /// The service's autoscaling policy.
     pub autoscale: Option<Autoscale>,
     /// The service's network policy rules that were added by command rather than in its labels.
     pub manual_rules: Vec<String>,
@@ -55,7 +53,6 @@ pub struct RecordedService {
 pub struct RecordedNetwork {
     pub name: String,
     pub labels: Labels,
-    /// The options of the overlay driver.
     pub options: Labels,
     /// Whether the network has no external access.
     pub internal: bool,

@@ -2,7 +2,6 @@
 
 /// The number that shells and container engines add to a signal's number to form the exit code.
 const SIGNAL_OFFSET: i64 = 128;
-/// The exit code of a process that SIGKILL has ended.
 pub const SIGKILL_EXIT_CODE: i64 = SIGNAL_OFFSET + 9;
 
 /// The Linux signals that commonly end a process: number, name and usual cause.

@@ -67,7 +67,6 @@ impl TemplateExpander {
         Self { values, budget: RenderBudget::default() }
     }
 
-    /// Expands a field of a spec.
     pub fn field(&self, text: &str) -> Result<String, InvalidTemplate> {
         let render = |it: Template| {
             it.render_within(&self.values, MissingFieldBehavior::Refused, &function, &self.budget)

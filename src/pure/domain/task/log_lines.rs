@@ -43,7 +43,6 @@ type StreamKey<T> = (T, String, bool);
 /// Joins the long lines of any number of tasks as their parts arrive.
 #[derive(Debug)]
 pub struct LogLineJoiner<T> {
-    /// The time and the beginning of each stream's unfinished line.
     unfinished: BTreeMap<StreamKey<T>, (Timestamp, Vec<u8>)>,
 }
 

@@ -13,9 +13,7 @@ const LEASE_EXPIRED: &str = "paused: the lease of its volume has expired";
 /// Why a task was paused, as encoded in the message of its status. `Display` writes the stored text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseReason {
-    /// A user asked for the pause.
     User,
-    /// The lease of the task's volume has expired.
     LeaseExpired,
 }
 

@@ -18,14 +18,12 @@ pub enum ProbeVerdict<'a> {
 }
 
 impl ProbeKind {
-    /// Formats the reason for a failure of this probe as it is stored in a task's error text.
     pub fn failure_text(self, reason: &str) -> String {
         format!("{} probe: {reason}", self.as_str())
     }
 }
 
 impl Task {
-    /// Returns the verdict of a probe that the task's spec defines.
     pub fn probe_verdict(&self, kind: ProbeKind) -> ProbeVerdict<'_> {
         let (state, error) = (self.status.state, &self.status.error);
         // The reason may quote a command's output, so only the first probe that the text names has failed.

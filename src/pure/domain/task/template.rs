@@ -69,7 +69,6 @@ pub fn function(name: &str, arguments: &[Value]) -> Option<Result<Value, Templat
     }
 }
 
-/// The values that templates can read.
 pub fn template_values(task: &Task, spec: &ServiceSpec, node: TemplateNode<'_>) -> Value {
     let mut labels = json!(spec.labels);
     labels[ELSE] = "".into();

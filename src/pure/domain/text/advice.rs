@@ -6,7 +6,6 @@ use std::fmt;
 /// The host of an advised command, which a message states right after that command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandHost {
-    /// The node whose daemon has responded.
     ThisNode,
     ThatNode,
     AnyManager,

@@ -30,7 +30,6 @@ struct Prefix {
 /// A word, or its beginning, in a text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Match {
-    /// The index of the word.
     pub word: usize,
     pub range: Range<usize>,
 }

@@ -30,7 +30,6 @@ pub fn ago(time: &str, now: Timestamp) -> String {
         .map_or_else(String::new, |then| format!("{} ago", human_duration(now.since(then))))
 }
 
-/// Parses an RFC 3339 time.
 pub fn parse_time(text: &str) -> Option<Timestamp> {
     let format = &time::format_description::well_known::Rfc3339;
     let time = time::OffsetDateTime::parse(text, format).ok()?;

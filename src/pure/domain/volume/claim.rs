@@ -188,7 +188,6 @@ impl StandbyCopy {
         (self.node != node).then(|| Self { serial: 0, after_stop: None, ..self.clone() })
     }
 
-    /// Whether the standby copy is due for its next update.
     pub const fn is_due(&self, now: Timestamp) -> bool {
         now.since(self.copied).as_secs() >= self.every
     }

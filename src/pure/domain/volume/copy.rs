@@ -109,7 +109,6 @@ pub enum ExistingVolumeCopyAction {
     Update,
     /// Move the data to a volume with another name, since it may hold writes that exist nowhere else.
     KeepAside,
-    /// Refuse the incoming copy.
     Refuse,
 }
 

@@ -27,7 +27,6 @@ pub struct FailoverPolicy {
 /// A setting of a failover policy that is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidFailoverPolicy {
-    /// The interval between two updates is too short.
     IntervalTooShort,
     /// The maximum age is less than two intervals, so that even a punctual copy would often be too old.
     MaxAgeTooShort,

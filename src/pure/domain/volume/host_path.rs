@@ -13,17 +13,13 @@ const HOST_PATH_OPTIONS: &str = "HostPathOptions";
 pub enum HostPathType {
     /// A directory, which is created with its parents if it does not exist.
     DirectoryOrCreate,
-    /// An existing directory.
     Directory,
     /// A regular file, which is created empty if it does not exist. Its directory must exist.
     FileOrCreate,
-    /// An existing regular file.
     File,
-    /// An existing Unix socket.
     Socket,
     /// An existing character device.
     CharDevice,
-    /// An existing block device.
     BlockDevice,
 }
 

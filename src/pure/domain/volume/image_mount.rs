@@ -57,7 +57,6 @@ impl Mount {
 }
 
 impl ImageContent {
-    /// Returns the layer that an image mount unpacks.
     pub fn mounted_layer(&self) -> Result<ImageLayer, &'static str> {
         match self.platforms.first().map(|it| it.layers.as_slice()) {
             Some([layer]) if self.platforms.iter().all(|it| it.layers == [*layer]) => Ok(*layer),

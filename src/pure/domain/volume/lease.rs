@@ -88,7 +88,6 @@ pub struct VolumeLease {
     pub standby: Option<NodeId>,
     /// The overlay network through which the two nodes reach each other.
     pub network: NetworkId,
-    /// Whether the managers regard the source as down.
     pub is_source_down: bool,
     /// Whether the source is shutting down, and the standby copy has all its writes.
     pub has_last_writes: bool,
@@ -103,7 +102,6 @@ impl VolumeLease {
     }
 }
 
-/// What a node reports about volume leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct VolumeLeaseReport {
@@ -129,7 +127,6 @@ pub struct VolumeLeaseReport {
 }
 
 impl VolumeLeaseReport {
-    /// Whether there is nothing to report.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -161,7 +158,6 @@ pub struct ExpiredLease {
 }
 
 impl Node {
-    /// The node's latest report about volume leases.
     pub fn volume_leases(&self) -> Option<&VolumeLeaseReport> {
         self.description.as_ref().map(|it| &it.volume_leases)
     }

@@ -32,7 +32,6 @@ impl VolumeLineage {
         self.0.is_empty()
     }
 
-    /// The slots that write to the copy.
     pub fn slots(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }

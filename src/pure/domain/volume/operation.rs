@@ -111,7 +111,6 @@ pub enum VolumeOperationPhase {
     Copying,
     /// The last changes are copied while the services are stopped or paused.
     Finishing,
-    /// The backup is unpacked next to the volume.
     Unpacking,
     /// The dump is loaded into the running database.
     Loading,

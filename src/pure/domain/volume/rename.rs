@@ -10,7 +10,6 @@ use crate::task::Slot;
 /// A volume with data that a service may have had under another name.
 #[derive(Clone, Copy, Debug)]
 pub struct FormerVolume<'a> {
-    /// The service that has written the data.
     pub service: &'a str,
     /// The volume's name in that service's spec.
     pub source: &'a str,

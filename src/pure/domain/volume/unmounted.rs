@@ -20,7 +20,6 @@ use crate::labels::DATA_UNMOUNTED;
 const HOST_INTERFACES: [&str; 7] =
     ["/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone"];
 
-/// The kind of storage that outlives a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StorageKind {
     /// A named volume of the nodes' engines.
@@ -61,7 +60,6 @@ fn share_of(mount: &Mount) -> Option<String> {
 }
 
 impl DataLocation {
-    /// Returns the location of a whole local volume.
     pub fn volume(source: &str) -> Self {
         let (subpath, share) = Default::default();
         Self { kind: StorageKind::Volume, source: source.to_owned(), subpath, share }

@@ -27,15 +27,12 @@ pub enum HostResource {
     Memory,
     /// The IDs of processes and threads.
     ProcessIds,
-    /// The kernel's table of open files.
     OpenFiles,
-    /// The kernel's table of tracked connections.
     TrackedConnections,
     /// Root's quota of keys, of which each container takes one.
     KernelKeys,
     /// Pseudo-terminals.
     Terminals,
-    /// The mounts of the host's mount namespace.
     Mounts,
     /// The IDs of memory cgroups, with cgroup v1.
     MemoryCgroups,
@@ -44,7 +41,6 @@ pub enum HostResource {
 /// How much of a resource there is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostResourceReading {
-    /// The resource that was measured.
     pub resource: HostResource,
     /// The amount that the host has in all.
     pub limit: u64,

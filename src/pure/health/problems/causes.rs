@@ -47,14 +47,11 @@ pub enum NodeFault {
     DiskFull,
     /// The node is degraded, for example because its engine is down.
     Degraded,
-    /// A user has drained the node.
     Drained,
-    /// A user has paused the node.
     Paused,
 }
 
 impl Cause {
-    /// Returns the kind of cause as it appears in the API.
     pub const fn kind(&self) -> &'static str {
         match self {
             Self::NoLeader => "no-quorum",
@@ -218,12 +215,10 @@ impl<'a> Causes<'a> {
         }
     }
 
-    /// Returns the cause of a service's missing tasks.
     pub(super) fn of_service(&self, name: &str) -> Cause {
         self.services.get(name).cloned().unwrap_or_else(|| Cause::Service(name.to_owned()))
     }
 
-    /// Returns the volumes that the service of an alarm waits for.
     pub(super) fn volumes_of<'b>(&'b self, alarm: &'b Alarm) -> &'b [UnavailableVolume] {
         self.volumes.get(&(alarm.name, alarm.subject.as_str())).map_or(&[], Vec::as_slice)
     }

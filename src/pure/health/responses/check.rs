@@ -50,7 +50,6 @@ pub(super) struct CheckTracker {
     is_check_open: bool,
 }
 
-/// Returns the names of the services that routes lead to.
 pub(super) fn routed_services(table: &RouteTable) -> BTreeSet<&str> {
     let pools = table.routes.iter().filter_map(|route| table.pools.get(&route.pool));
     pools.flat_map(|pool| &pool.members).map(|member| member.service.as_str()).collect()

@@ -141,7 +141,6 @@ pub(crate) fn alarms(state: &State) -> impl Iterator<Item = Alarm> {
     })
 }
 
-/// Returns the longest outage that an alarm is about.
 pub(crate) fn of_alarm<'a>(state: &'a State, alarm: &Alarm) -> Option<&'a FailingRoute> {
     let service =
         state.service_named(&alarm.subject).filter(|_| alarm.name == AlarmName::RouteFailing)?;

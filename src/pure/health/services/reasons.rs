@@ -17,7 +17,6 @@ use super::{
 };
 use crate::verdict::service_verdict;
 
-/// One reason for which a service is unwell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reason {
     pub kind: ReasonKind,
@@ -33,12 +32,10 @@ pub enum ReasonKind {
     Update,
     /// The current version has responded mostly with server errors since it was deployed.
     FailedCheck,
-    /// A drain waits for a node.
     Drain,
     CrashLoop,
     /// The run of a job has failed, hangs or has not started.
     Job,
-    /// Requests to a route fail.
     Route,
 }
 
@@ -94,7 +91,6 @@ fn failed_check(state: &State, service: &Service, now: Timestamp) -> Option<Stri
         .then(|| format!("{}: see `swarm service logs {}`", verdict.message, service.name))
 }
 
-/// Joins the messages that there are to one line.
 pub(crate) fn join(texts: impl IntoIterator<Item = Option<String>>) -> Option<String> {
     let texts = Vec::from_iter(texts.into_iter().flatten());
     (!texts.is_empty()).then(|| texts.join("; "))

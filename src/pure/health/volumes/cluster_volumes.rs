@@ -6,7 +6,6 @@ use swarm_state::State;
 use crate::alarm::{Alarm, AlarmName};
 use crate::facts::name_of;
 
-/// Returns the alarms of all cluster volumes and CSI plugins.
 pub(crate) fn alarms(state: &State) -> Vec<Alarm> {
     let mut found = Vec::new();
     for volume in state.cluster_volumes.values() {

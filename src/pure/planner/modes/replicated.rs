@@ -29,7 +29,6 @@ struct ReplicaSlot {
 /// A label value or node over which tasks are spread evenly.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum TopologyDomain<'n> {
-    /// The value of a label in a spread preference.
     Label(&'n str),
     Node(NodeId),
 }

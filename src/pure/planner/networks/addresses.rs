@@ -48,7 +48,6 @@ struct NetworkAllocationState {
 /// Above this number, free addresses are estimated instead of counted.
 const EXACT_COUNT_LIMIT: u64 = 1024;
 
-/// Allocates the next free address of a network.
 pub(crate) fn next(pass: &mut PlanningPass<'_>, id: NetworkId) -> Option<Ipv4Addr> {
     pass.allocator.pool(pass.view, id)?.next(pass.view, pass.usage.as_ref())
 }

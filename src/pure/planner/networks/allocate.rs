@@ -121,7 +121,6 @@ fn has_room(
     fits
 }
 
-/// Allocates a virtual IP for a service in each of its networks.
 fn virtual_ips(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,

@@ -214,7 +214,6 @@ fn has_traefik_change(plans: &[ServicePlan]) -> bool {
     plans.iter().any(|it| TraefikLabelOwner::is_traefik(&it.spec.task_template.container_spec))
 }
 
-/// Allocates a gateway for every ingress node in the ingress networks.
 fn allocate_ingress_gateways(
     pass: &mut PlanningPass<'_>,
     plans: &[ServicePlan],

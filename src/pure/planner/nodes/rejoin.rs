@@ -82,7 +82,6 @@ fn forget_reported_managers(pass: &mut PlanningPass<'_>) {
     pass.edit_cluster(|cluster| cluster.spec.last_restore = Some(restore));
 }
 
-/// Restores the user-defined settings of managers that have rejoined.
 fn restore_manager_settings(pass: &mut PlanningPass<'_>) {
     let former = pass.cluster().map(|it| it.spec.former_managers.clone()).unwrap_or_default();
     let mut left = former.clone();
@@ -152,7 +151,6 @@ fn remove_stale_nodes(pass: &mut PlanningPass<'_>) {
     }
 }
 
-/// The address and host name of a node.
 fn host(node: &Node) -> Option<(IpAddr, &str)> {
     let name = node.description.as_ref().map(|it| it.hostname.as_str());
     node.status.addr.zip(name.filter(|name| !name.is_empty()))

@@ -153,7 +153,6 @@ impl<'a> PlannerNodeTable<'a> {
         rows.filter(move |(summary, _)| condition(summary)).map(|(_, row)| &**row)
     }
 
-    /// The nodes that have a manager status.
     pub(crate) fn managers(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.matching(|node| node.has_manager_status)
     }

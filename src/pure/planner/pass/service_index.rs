@@ -19,7 +19,6 @@ pub(crate) struct ServiceIndex {
     fenced: BTreeSet<ServiceId>,
     /// The services whose update may wait for their dependencies.
     dependents: BTreeSet<ServiceId>,
-    /// Services that run a Traefik.
     traefiks: BTreeSet<ServiceId>,
     /// The networks through which published ports and routes reach each service that has any.
     ingress_networks: BTreeMap<ServiceId, Vec<NetworkId>>,

@@ -11,7 +11,6 @@ use crate::volumes::{claims, cluster_volumes};
 
 /// The node and the devices that the scheduler has chosen for a task.
 pub(super) struct TaskPlacement {
-    /// The index of the node in the planner's table of nodes.
     pub(super) index: usize,
     pub(super) devices: Vec<AssignedDevice>,
 }
@@ -30,7 +29,6 @@ pub(super) fn count_task(
     TaskPlacement { index, devices }
 }
 
-/// Assigns a pending task to its node.
 pub(super) fn assign(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,

@@ -47,7 +47,6 @@ pub(super) struct ServiceTasksOnNode {
     live: u32,
     /// Two counts of the service's live tasks on the node: those with an up-to-date spec, and those with an outdated one.
     kinds: [u32; 2],
-    /// The number of recent failures of the service's tasks on the node.
     pub(super) failures: u32,
 }
 

@@ -26,7 +26,6 @@ const UNMEASURED_TASK_PERCENT: u32 = 5;
 pub(crate) struct ReservedResources {
     nodes: Vec<NodeReservations>,
     order: NodesByFreeCapacity,
-    /// The affinity and anti-affinity rules between services.
     pub(super) affinity_rules: ServiceAffinity,
     /// The pending tasks that wait for other tasks on a node to stop and free capacity, each with the index of that node.
     awaited: BTreeMap<TaskId, usize>,
@@ -251,7 +250,6 @@ impl ReservedResources {
     }
 }
 
-/// The resource usage of the stored tasks on each node.
 fn stored(pass: &PlanningPass<'_>) -> Vec<NodeReservations> {
     let mut hosts = SortedCursor::new(pass.observed.hosts.iter());
     let mut leases = SortedCursor::new(pass.observed.leases.iter());

@@ -35,7 +35,6 @@ pub(crate) struct EffectiveUpdatePolicy {
     pub(crate) order: UpdateOrder,
 }
 
-/// The state of one slot during an update.
 pub(crate) struct SlotUpdateState {
     pub(crate) slot: Slot,
     pub(crate) members: Range<usize>,

@@ -23,7 +23,6 @@ use crate::nodes::fence;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
 
-/// Removes the users whose containers have certainly stopped.
 pub(crate) fn remove_stopped_users(pass: &mut PlanningPass<'_>) {
     let view = pass.view;
     for volume in view.cluster_volumes.values() {
@@ -93,7 +92,6 @@ pub(crate) fn evict_tasks(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     }
 }
 
-/// The cluster volumes that a pending task needs.
 #[derive(Debug)]
 pub(crate) struct ClusterVolumeNeeds {
     requests: Vec<ClusterVolumeRequest>,

@@ -109,7 +109,6 @@ impl Authorizer<'_> {
     }
 }
 
-/// The mounts of a service's named volumes.
 fn volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
     let mounts = spec.task_template.containers().flat_map(|it| &it.mounts);
     mounts.filter(|it| it.is_persistent_volume() || it.is_cluster_volume())

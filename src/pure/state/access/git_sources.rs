@@ -49,7 +49,6 @@ impl Authorizer<'_> {
         self.git_spec(new)
     }
 
-    /// Authorizes the removal of a git source.
     pub(super) fn git_source_removal(&self, id: GitSourceId) -> AuthorizationResult {
         let source = self.state.git_sources.get(&id);
         source.map_or(Ok(()), |source| controls_git_source(self.account, source))

@@ -22,7 +22,6 @@ struct QuotaUsage {
     nano_cpus: u64,
     memory_bytes: u64,
     tasks: u64,
-    /// The number of devices for each kind that the stack has a quota for.
     devices: BTreeMap<DeviceKind, u64>,
 }
 
@@ -42,7 +41,6 @@ impl QuotaUsage {
 }
 
 impl State {
-    /// Whether the changes concern a service in a stack that has a quota.
     pub fn changes_stack_with_quota(&self, changes: &[Change]) -> bool {
         self.changed_services(changes).any(|(_, spec)| self.quota_of(spec).is_some())
     }

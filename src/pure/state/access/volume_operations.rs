@@ -17,7 +17,6 @@ use crate::State;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VolumeOperation {
     Create,
-    /// Lists the stored backups of the volume.
     ListBackups,
     /// Copies the volume to a snapshot. This also covers writing or reading the snapshot itself.
     Snapshot,
@@ -28,7 +27,6 @@ pub enum VolumeOperation {
     Remove,
 }
 
-/// A service whose current spec mounts a volume.
 struct ServiceMountingVolume<'a> {
     id: ServiceId,
     spec: &'a ServiceSpec,
@@ -113,7 +111,6 @@ impl State {
         tasks.try_for_each(|task| self.authorize_exec(account, task))
     }
 
-    /// Returns the backup locations that an admin has set for the stack of a volume.
     pub fn backup_locations(&self, volume: &str) -> &[String] {
         let services = self.mounting_services(volume);
         let of_writer = || services.iter().find(|it| it.is_writer).map(|it| &it.spec.labels);

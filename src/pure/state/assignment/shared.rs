@@ -42,7 +42,6 @@ struct SectionDiffKey {
 /// A part of the shared assignment items that a node gets either whole or not at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AssignmentSection {
-    /// The reverse proxy's secrets and error pages.
     ReverseProxy,
     /// All nodes, so that the network policy can distinguish hosts from external addresses.
     Peers,

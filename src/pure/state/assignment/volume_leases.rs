@@ -10,7 +10,6 @@ use swarm_domain::{Node, NodeId, VolumeClaim};
 
 use crate::{State, Table, View};
 
-/// The leases that each node is sent.
 pub(super) type LeasesByNode = Table<NodeId, Vec<Arc<VolumeLease>>>;
 
 /// Updates the leases, if anything that they depend on has changed since an earlier state snapshot.

@@ -15,7 +15,6 @@ use crate::{Rejection, State};
 pub struct ClusterImagePlatforms(Vec<Vec<ImagePlatform>>);
 
 impl ClusterImagePlatforms {
-    /// Whether every image has a platform that the node can run.
     pub fn run_on(&self, node: &Node) -> bool {
         self.0.iter().all(|image| image.iter().any(|platform| platform.runs_on(node)))
     }
@@ -53,7 +52,6 @@ impl State {
         images.filter(move |it| it.repository.namespace().unwrap_or_default() == namespace)
     }
 
-    /// Returns the platforms of each cluster image from which a task's containers are created.
     pub fn cluster_image_platforms(&self, template: &TaskTemplate) -> ClusterImagePlatforms {
         let images = template.containers().filter_map(|container| {
             self.resolve_cluster_image(&ClusterImageReference::parse(&container.image).ok()??)

@@ -179,7 +179,6 @@ impl<'a> ImageHolderPolicy<'a> {
     }
 }
 
-/// Returns the reachable nodes that have a blob store.
 pub fn blob_store_nodes(state: &State) -> impl Iterator<Item = NodeId> {
     let nodes = state.nodes.values();
     nodes.filter(|it| is_reachable(it) && it.description.is_some()).map(|it| it.id)

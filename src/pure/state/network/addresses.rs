@@ -13,7 +13,6 @@ pub enum IpAddressOwner {
     Task(TaskId),
     /// The IP address is a node's gateway address, which is assigned to the node's bridge for the network.
     Gateway(NodeId),
-    /// The IP address is a service's virtual IP.
     Service(ServiceId),
 }
 

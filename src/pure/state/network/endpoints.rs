@@ -42,15 +42,12 @@ pub struct EndpointIndex {
     pub networks: Table<NetworkId, Network>,
     /// The overlay network peer entry of each node whose address is known, as it is sent to the other nodes.
     pub peers: Table<NodeId, OverlayPeer>,
-    /// The secrets that the reverse proxy needs.
     pub proxy_secrets: Table<SecretId, Secret>,
     /// The configs with the reverse proxy's custom error pages.
     pub pages: Table<ConfigId, Config>,
     /// The networks on which each service may have an endpoint set.
     networks_by_service: Table<ServiceId, Vec<NetworkId>>,
-    /// The services that have a custom error page.
     with_error_page: BTreeSet<ServiceId>,
-    /// The services that run a Traefik.
     traefiks: BTreeSet<ServiceId>,
     /// The services whose calls go through the reverse proxy.
     with_proxied_calls: BTreeSet<ServiceId>,

@@ -16,7 +16,6 @@ use swarm_domain::{Node, Service, ServiceSpec, route};
 
 use crate::State;
 
-/// The result of checking a connection against the network policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkPolicyCheckResult {
     /// Whether the connection is allowed.

@@ -23,7 +23,6 @@ impl PortHolderIndex {
         self.replace(&old.map_or_else(Vec::new, keys), &new.map_or_else(Vec::new, keys));
     }
 
-    /// Replaces the entries for the ports that a version of a spec names.
     pub(crate) fn replace_version(&mut self, old: Option<&SpecVersion>, new: Option<&SpecVersion>) {
         let keys = |version: &SpecVersion| {
             let key = |it: &PortConfig| (it.published_port, version.service, Some(version.number));

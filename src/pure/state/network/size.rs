@@ -8,7 +8,6 @@ use swarm_domain::{NetworkId, Service, ServiceSpec};
 use crate::canary::ReplicaCountSource;
 use crate::{Change, State};
 
-/// The maximum number of tasks in one network.
 const MAX_TASKS_PER_NETWORK: u64 = 20_000;
 
 impl State {

@@ -8,7 +8,6 @@ use swarm_domain::{Network, Node};
 use crate::State;
 
 impl State {
-    /// Whether the cluster encrypts all its networks.
     pub fn encrypts_all(&self) -> bool {
         self.cluster.as_ref().is_some_and(|it| it.spec.encrypt_networks == Some(true))
     }

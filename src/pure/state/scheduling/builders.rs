@@ -18,7 +18,6 @@ pub struct BuilderNode {
     pub memory_bytes: i64,
     /// The CPU limit of a build step, in billionths of a CPU.
     pub nano_cpus: i64,
-    /// The network access of a build step.
     pub network: BuildNetwork,
     /// The size to which BuildKit's cache is pruned after a build.
     pub cache_bytes: u64,

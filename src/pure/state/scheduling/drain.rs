@@ -20,7 +20,6 @@ use crate::volumes::failover::FailoverGroup;
 /// What happens to one task when its node is drained or otherwise updated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskRelocation {
-    /// The affected task.
     pub task: Arc<Task>,
     /// Whether the task moves, stops or waits.
     pub outcome: TaskRelocationOutcome,

@@ -27,7 +27,6 @@ pub struct PlacementExplanation {
     pub remedies: Vec<String>,
 }
 
-/// The eviction of a task from its node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskEviction {
     /// The name of the task's replica, such as `web.1`.

@@ -19,12 +19,10 @@ use super::fit::{NodeAllocation, ResourceRequests};
 use super::topology::SpreadLimitSource;
 use crate::{ClusterImagePlatforms, State};
 
-/// The requirements that a version of a service has of its nodes.
 #[derive(Debug)]
 pub struct NodeRequirements {
     /// The version of the service spec from which the node requirements were computed.
     pub spec: Arc<ServiceSpec>,
-    /// The resources that each task needs.
     pub needs: ResourceRequests,
     /// The cluster networks that the tasks join.
     pub networks: Vec<NetworkId>,
@@ -37,7 +35,6 @@ pub struct NodeRequirements {
     spread_levels: Vec<String>,
     /// The existing services that affinity constraints name, each with its canaries.
     affinity_targets: BTreeMap<String, Vec<ServiceId>>,
-    /// Whether one of the networks is encrypted.
     is_encrypted: bool,
     /// For each cluster image among the containers' images, the platforms that it has.
     image_platforms: ClusterImagePlatforms,
@@ -49,7 +46,6 @@ pub struct NodeRequirements {
 /// A node with its current load, as the filters see it when placing one task.
 #[derive(Clone, Copy, Debug)]
 pub struct CandidateNode<'a> {
-    /// The node that the scheduler's filters are checking.
     pub node: &'a Node,
     /// The resources that the node's tasks have reserved.
     pub taken: &'a NodeAllocation,
@@ -337,7 +333,6 @@ impl NodeRequirements {
         self.constraints.iter().flatten().filter(|it| it.service_affinity().is_none())
     }
 
-    /// Whether a node can run the image.
     pub fn runs_on(&self, node: &Node) -> bool {
         self.spec.task_template.placement.as_ref().is_none_or(|it| it.runs_on(node))
             && self.image_platforms.run_on(node)

@@ -31,7 +31,6 @@ pub struct TaskMove {
     pub to: (NodeId, u64),
 }
 
-/// The distribution of a service's tasks across nodes.
 struct TaskDistribution<'a> {
     service: &'a Service,
     fit: CapacityEstimator<'a>,

@@ -28,7 +28,6 @@ pub enum PlacementRemedy {
 pub struct RejectedNode<'a> {
     pub state: &'a State,
     pub service: &'a Service,
-    /// The service's current spec.
     pub spec: &'a ServiceSpec,
     pub node: &'a Node,
 }

@@ -22,7 +22,6 @@ pub enum SecretOrConfigConsumer {
     Containers(String),
     /// The scheduled backups of a volume use the secret.
     Backups {
-        /// The service that mounts the volume.
         service: String,
         /// The name of the volume whose scheduled backups use the secret.
         volume: String,

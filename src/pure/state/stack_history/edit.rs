@@ -12,7 +12,6 @@ use swarm_domain::{StackContentId, Timestamp};
 use super::recorded_spec;
 use crate::{Change, Object, ObjectKey, Precondition, State};
 
-/// The maximum number of services in a stored snapshot of a stack.
 const MAX_SNAPSHOT_SERVICES: usize = 1_000;
 /// The maximum total size of the services in a stored snapshot of a stack, in bytes.
 const MAX_SNAPSHOT_BYTES: usize = 4 << 20;
@@ -22,7 +21,6 @@ const MAX_BATCH_BYTES: usize = 768 << 10;
 /// A working copy of one stack's history.
 #[derive(Debug)]
 pub struct StackHistoryEdit<'a> {
-    /// The cluster state on which the edit is based.
     pub state: &'a State,
     /// The edited stack. An empty one is removed from the cluster state.
     pub stack: Stack,

@@ -42,7 +42,6 @@ impl CurrentVolumeCopy {
         self.claims[0].node
     }
 
-    /// The volume's name.
     pub fn volume(&self) -> &str {
         &self.claims[0].volume
     }

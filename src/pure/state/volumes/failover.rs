@@ -41,7 +41,6 @@ const REBOOT_GRACE: Duration = Duration::from_secs(300);
 pub struct FailoverGroup<'a> {
     state: &'a State,
     group: VolumeGroup,
-    /// The node that has the current copies.
     pub node: NodeId,
 }
 
@@ -139,7 +138,6 @@ impl<'a> FailoverGroup<'a> {
         self.copies().iter().flat_map(CurrentVolumeCopy::claims)
     }
 
-    /// The names of the group's volumes.
     pub fn volumes(&self) -> BTreeSet<&str> {
         self.copies().iter().map(CurrentVolumeCopy::volume).collect()
     }

@@ -35,7 +35,6 @@ pub struct VolumeGroup {
 pub struct VolumeGroupMember {
     /// The service whose replica needs one of the volumes that move together.
     pub service: Arc<Service>,
-    /// The service's current spec.
     pub spec: Arc<ServiceSpec>,
     /// The service replica (slot) that needs one of the volumes that move together.
     pub slot: Slot,

@@ -77,7 +77,6 @@ impl State {
         self.cluster.as_ref()?.spec.last_restore.as_ref()
     }
 
-    /// Returns the record of a restore of this state that removes some managers.
     pub fn restore_record<'a>(
         &self,
         now: Timestamp,

@@ -17,7 +17,6 @@ use crate::State;
 /// A request to place the task of one slot of a service.
 #[derive(Clone, Copy, Debug)]
 pub struct SlotPlacementRequest<'a> {
-    /// The service's current spec.
     pub spec: &'a ServiceSpec,
     /// The service replica (slot) whose task is to be placed.
     pub slot: Slot,
@@ -119,7 +118,6 @@ impl VolumePlacement {
         self.obstacle.is_none() && self.has_data_on(node) && !self.barred.contains(&node)
     }
 
-    /// Whether a node has all data that the task needs.
     pub fn has_data_on(&self, node: NodeId) -> bool {
         self.only.as_ref().is_none_or(|only| only.contains(&node))
     }

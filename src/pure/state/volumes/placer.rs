@@ -35,7 +35,6 @@ use crate::State;
 /// The number of searches after which an index of all nodes' volumes is cheaper than another scan of the nodes.
 const SEARCHES_WITHOUT_INDEX: usize = 8;
 
-/// The requirement that one volume puts on the node of a task.
 enum VolumeNodeRequirement {
     /// The node must have one of these copies of the volume.
     Copies(Vec<CurrentVolumeCopy>),

@@ -1,7 +1,7 @@
 //! Builds images on the cluster's build nodes, for deployments from git.
 
 mod buildkit_syntax;
-pub(crate) mod context;
+mod context;
 mod dockerfile;
 mod dockerignore;
 mod sources;

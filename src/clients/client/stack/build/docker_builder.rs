@@ -163,7 +163,6 @@ impl BuildCommand {
         Ok(command)
     }
 
-    /// Adds a flag once for each value.
     fn add(&mut self, flag: &str, values: impl IntoIterator<Item = impl std::fmt::Display>) {
         self.arguments.extend(values.into_iter().map(|value| format!("--{flag}={value}")));
     }

@@ -47,7 +47,6 @@ pub(super) fn record_of(keys: &[BuildKey], image: &str) -> String {
     keys.iter().map(|key| key.fingerprint(image)).collect::<Vec<_>>().join(".")
 }
 
-/// Adds the record of a container's image to its service.
 pub(super) fn add_record(stack: &mut Stack, container: &BuiltContainer, record: &str) {
     let service = stack.services.get_mut(&container.service);
     let Some(service) = service.filter(|_| !record.is_empty()) else { return };

@@ -76,7 +76,6 @@ impl BuiltContainer {
         }
     }
 
-    /// Returns the beginning of the error for a failed build of this container's image.
     pub(super) fn build_failed(&self) -> String {
         format!("cannot build the image of service {}, and nothing was changed", self.name)
     }

@@ -22,9 +22,7 @@ pub(super) enum PathContent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EarlierPathUse {
     None,
-    /// The cluster has the path's volume.
     Volume,
-    /// A running service has the path's uploaded content.
     UploadedContent,
 }
 

@@ -33,7 +33,6 @@ pub(super) struct UploadEntry {
     pub(super) mode: u32,
 }
 
-/// The type of a file in an upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum UploadEntryKind {
     Directory,
@@ -143,7 +142,6 @@ pub(super) fn container_mode(
 }
 
 impl UploadListing {
-    /// Lists a single file under the given name.
     pub(super) fn of_file(path: &Path, name: &str, modes: FileModeOrigin) -> anyhow::Result<Self> {
         let mut listing = Self { modes, ..Self::default() };
         listing.add(name.to_owned(), path, &fs::metadata(path)?)?;

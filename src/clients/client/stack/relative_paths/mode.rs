@@ -24,7 +24,6 @@ pub enum RelativePathMode {
 /// Where the files of a stack are, as seen from the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StackFilesLocation {
-    /// The files are on the manager whose socket the client uses.
     Manager,
     /// The files are on a machine that reaches the cluster over SSH or TLS.
     OtherMachine,

@@ -58,12 +58,10 @@ impl RunningStack {
         self.services.iter().flat_map(|it| it.task_template.containers()).flat_map(|it| &it.mounts)
     }
 
-    /// Returns the bind mounts of all running services.
     pub(super) fn binds(&self) -> impl Iterator<Item = &Mount> {
         self.mounts().filter(|it| it.kind == MountKind::Bind)
     }
 
-    /// Whether a running service mounts a volume that stands for a relative path.
     pub(super) fn has_path_volume(&self) -> bool {
         self.mounts().any(names::is_path_volume)
     }
@@ -78,12 +76,10 @@ impl RunningStack {
         container(&service.task_template, &used.mount.auxiliary)
     }
 
-    /// Returns the mount that the running container has at the target of a relative path.
     pub(super) fn mount_at(&self, used: &RelativeMountUse) -> Option<&Mount> {
         self.container_of(used)?.mounts.iter().find(|it| is_target(&it.target, used))
     }
 
-    /// Whether the running container has the uploaded content of a relative path at the path's target.
     pub(super) fn has_uploaded_content(&self, used: &RelativeMountUse) -> bool {
         let Some(container) = self.container_of(used) else { return false };
         let path = &used.mount.path;

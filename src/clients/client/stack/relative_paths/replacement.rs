@@ -14,7 +14,6 @@ use super::rewrite::{self, PathReplacement};
 
 /// The name of a single file in the image that carries it.
 pub(super) const FILE_IN_IMAGE: &str = "file";
-/// The maximum number of files that a note names.
 const MAX_NAMED_FILES: usize = 3;
 
 /// A relative path whose files have been read or listed, and are within the limits.

@@ -10,7 +10,6 @@ use crate::unconverted::kubernetes as unconverted;
 use crate::{ClientEnvironment, decode, yaml};
 
 pub const FILE_NAMES: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
-/// The maximum nesting depth of kustomizations.
 const MAX_DEPTH: usize = 16;
 /// The command that is suggested for a kustomization with unsupported features.
 const KUSTOMIZE_HINT: &str = "kubectl kustomize FOLDER | swarm stack deploy -c - NAME";
@@ -19,7 +18,6 @@ const KUSTOMIZE_HINT: &str = "kubectl kustomize FOLDER | swarm stack deploy -c -
 /// any.
 pub(crate) type ListedFile = (InputFile, Option<String>);
 
-/// Whether a file is a kustomization.
 pub(crate) fn is_kustomization(path: &Path) -> bool {
     path.file_name().is_some_and(|name| FILE_NAMES.iter().any(|known| name == *known))
 }

@@ -60,10 +60,8 @@ const CONTROLLER_MARKERS: [&str; 12] = [
 /// The annotations that select the network from which an Ingress is reachable.
 const NETWORK_ANNOTATIONS: [&str; 2] =
     ["kubernetes.io/ingress.class", "alb.ingress.kubernetes.io/scheme"];
-/// nginx's variables for the requested host.
 const HOST_VARIABLES: [&str; 2] = ["$http_host", "$host"];
 
-/// The routing options that the annotations of an Ingress specify.
 #[derive(Debug, Default)]
 pub(super) struct IngressOptions {
     /// Settings for the `swarm.route.*` labels.
@@ -84,7 +82,6 @@ pub(super) fn nginx_annotation<'a>(object: &'a KubeObject<'_>, name: &str) -> Op
     object.annotations.get(&format!("{NGINX}{name}")).map(String::as_str)
 }
 
-/// An annotation of an Ingress.
 #[derive(Clone, Copy, Debug)]
 struct Annotation<'a> {
     /// The annotation's key without the prefix of its controller.

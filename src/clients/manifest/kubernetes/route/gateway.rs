@@ -9,7 +9,6 @@ use super::{RouteContext, access};
 use crate::fields::YamlMappingReader;
 use crate::unconverted::routes as unconverted;
 
-/// The Gateway listeners that a route is attached to.
 #[derive(Default)]
 pub(super) struct RouteListeners {
     pub(super) entry_points: EntryPoints,

@@ -69,7 +69,6 @@ pub(super) fn read(
     routes
 }
 
-/// The Service and port of a backend.
 fn backend(fields: &YamlMappingReader<'_>, member: &'static str) -> Option<(String, String)> {
     let backend = fields.nested(member)?;
     // The beta API versions have `serviceName` and `servicePort` instead of `service`.

@@ -35,7 +35,6 @@ fn rewrite_target<'a>(ingress: &'a KubeObject<'_>, path: &str) -> Option<&'a str
     nginx_annotation(ingress, "rewrite-target").filter(|it| !it.is_empty() && *it != path)
 }
 
-/// The conversion of one path of an Ingress.
 #[derive(Default)]
 pub(super) struct IngressPath {
     pub(super) matcher: PathMatch,

@@ -11,7 +11,6 @@ use super::model::{HttpRoute, PathMatch, RouteBackend, RouteMiddleware};
 
 /// A workload that receives a route's requests.
 struct BackendWorkload {
-    /// The index of the workload in the list of workloads.
     index: usize,
     port: u16,
     share: Option<u32>,
@@ -59,7 +58,6 @@ fn host_redirect(route: &HttpRoute) -> Option<HttpRoute> {
     })
 }
 
-/// Returns the workloads behind the backend Services of a route.
 fn backend_workloads(
     route: &HttpRoute,
     object: &KubeObject<'_>,

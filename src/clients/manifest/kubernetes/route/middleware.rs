@@ -10,7 +10,6 @@ use crate::fields::YamlMappingReader;
 use crate::traefik_file::flatten;
 
 const MIDDLEWARE_LABEL_PREFIX: &str = "traefik.http.middlewares.";
-/// The maximum nesting depth of chain middlewares.
 const MAX_CHAIN_DEPTH: usize = 8;
 
 /// Resolves a middleware reference in an annotation: `NAMESPACE-NAME@kubernetescrd`.

@@ -19,7 +19,6 @@ pub(super) struct HttpRoute {
     pub(super) matchers: Vec<String>,
     /// A complete Traefik rule, which replaces `host`, `path` and `matchers`.
     pub(super) rule: Option<String>,
-    /// The entry points that serve the route.
     pub(super) entry_points: EntryPoints,
     /// Whether plain HTTP requests are served although the route also has HTTPS, instead of being redirected.
     pub(super) skips_https_redirect: bool,
@@ -33,7 +32,6 @@ pub(super) struct HttpRoute {
     pub(super) router: Labels,
 }
 
-/// How a route matches the request path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PathMatch {
     /// Matches this path and all paths below it; empty for all paths.
@@ -79,7 +77,6 @@ pub(super) struct RouteBackend {
     pub(super) weight: Option<u32>,
 }
 
-/// A Traefik middleware in a route's chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RouteMiddleware {
     /// An inline middleware with its settings, such as `stripprefix.prefixes`, which are all of one middleware type.

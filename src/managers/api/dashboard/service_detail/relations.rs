@@ -11,7 +11,6 @@ use swarm_domain::{Service, ServiceSpec};
 use swarm_health::services::canary_promotion::runs_same_version;
 use swarm_state::State;
 
-/// Returns the mounts of all containers of a spec.
 pub(super) fn mounts(state: &State, spec: &ServiceSpec) -> Vec<ServiceMountRow> {
     let mounts = spec.task_template.containers().flat_map(|container| &container.mounts);
     let row = |mount: &Mount| ServiceMountRow {

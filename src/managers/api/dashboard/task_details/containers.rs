@@ -20,7 +20,6 @@ use crate::protocol::json_response::SnapshotResponse as _;
 /// How long to wait for the engine's responses about all containers of a task.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Lists those containers of a task that exist on the task's node.
 pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,

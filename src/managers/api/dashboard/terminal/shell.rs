@@ -53,7 +53,6 @@ pub(super) struct ContainerShell {
     _watchdog: ExecStream,
 }
 
-/// The engine's exec session of an interactive shell.
 #[derive(Debug)]
 pub(super) struct ShellExecSession {
     container: RemoteContainer,
@@ -90,7 +89,6 @@ impl ContainerShell {
 }
 
 impl ShellExecSession {
-    /// Sets the size of the shell's terminal.
     pub(super) async fn resize(&self, size: TerminalSize) -> Result<(), Error> {
         let path = format!("/exec/{}/resize?h={}&w={}", self.id, size.height, size.width);
         let RemoteContainer { engines, node, .. } = &self.container;

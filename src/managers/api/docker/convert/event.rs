@@ -31,7 +31,6 @@ impl ApiEventMessage {
         self.kind == "node" || caller.sees(&self.labels)
     }
 
-    /// Encodes the event as one line of the event stream.
     pub(crate) fn line(&self) -> Bytes {
         let value = json!({
             "Type": self.kind,
@@ -74,7 +73,6 @@ impl SpecsOfEvents {
     }
 }
 
-/// Returns the labels of the object that a cluster event is about.
 fn object_labels(object: &Object, state: &State, specs: &SpecsOfEvents) -> Option<Labels> {
     match object {
         Object::Service(service) => {

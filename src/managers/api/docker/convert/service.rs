@@ -236,7 +236,6 @@ fn count(length: usize) -> u64 {
     u64::try_from(length).unwrap_or(u64::MAX)
 }
 
-/// Returns the response body for a created service.
 pub(crate) fn created_service(created: CreatedService) -> Value {
     let mut made = json!({ "ID": created.id.to_string() });
     if !created.warnings.is_empty() {

@@ -84,7 +84,6 @@ impl EngineTranslation {
         bridges.iter().fold(filters, |all, it| all.and("network", it))
     }
 
-    /// Translates the filters in a request's query.
     pub(crate) fn translate_filters(&self, request: &mut Request<Body>) {
         if let Some(filters) = filters_of(request).filter(|it| !it.values("network").is_empty()) {
             set_filters(request, &self.filters(filters));

@@ -131,7 +131,6 @@ impl EngineTranslation {
         kind
     }
 
-    /// Translates one of the engine's events.
     pub(crate) fn event(&self, event: &mut Value) {
         let is_of_network = event["Type"] == "network";
         let Some(actor) = event.get_mut("Actor") else { return };

@@ -86,7 +86,6 @@ impl AuditedRequest {
         self.route == "/x/v1/volumes/{name}/move" && self.query().flag("dry-run")
     }
 
-    /// Whether the request starts an operation on the data of a volume.
     pub(super) fn is_volume_operation(&self) -> bool {
         self.method == Method::POST
             && self.route.starts_with(VOLUME_DATA_ROUTES)

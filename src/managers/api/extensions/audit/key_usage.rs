@@ -17,7 +17,6 @@ use crate::error::Error;
 use crate::protocol::extract::ApiRequest;
 use crate::protocol::json_response::SnapshotResponse as _;
 
-/// The maximum number of audit records that one request searches.
 const MAX_SEARCHED_RECORDS: usize = 100_000;
 
 /// The progress of a search of the audit log for the last use of keys, from the newest record to the oldest.

@@ -61,7 +61,6 @@ struct ContainerReadProgress {
 pub(super) struct LoggedTaskChanges {
     /// The tasks whose logs must be requested.
     pub(super) subscribe: Vec<TaskId>,
-    /// The notices to send to the client.
     pub(super) notices: Vec<LogEvent>,
 }
 

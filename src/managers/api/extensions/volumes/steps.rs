@@ -59,7 +59,6 @@ pub(super) fn respond(
     Ok(answer(StatusCode::ACCEPTED, &DetachedVolumeOperation { id, ticket: None }))
 }
 
-/// Streams progress events to the client as they occur.
 pub(super) fn stream_progress(
     events: impl Stream<Item = ProgressEvent> + Send + 'static,
 ) -> Response {

@@ -61,7 +61,6 @@ fn redirect_to_provider(authorization: &AuthorizationRequest) -> Response {
     login::with_cookie(response, COOKIE, &authorization.cookie, LOGIN_TIMEOUT)
 }
 
-/// Builds the URL of the authorization request at the identity provider.
 fn authorization_url(
     AuthorizationRequest { document, client, begun, .. }: &AuthorizationRequest,
 ) -> String {

@@ -22,7 +22,6 @@ pub(super) fn ca_bundle() -> &'static str {
 
 /// What the server does with a request.
 pub(super) enum WebhookReply {
-    /// The server sends this HTTP response.
     Response(String),
     /// The server keeps the connection open and sends nothing.
     Silence,
@@ -40,7 +39,6 @@ impl WebhookReply {
 
 struct WebhookServerState {
     reply: fn(&Value) -> WebhookReply,
-    /// The head and the body of each request.
     requests: Vec<(String, String)>,
 }
 

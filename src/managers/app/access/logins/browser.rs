@@ -47,7 +47,6 @@ pub async fn log_in(
     Ok((actor.who, credentials))
 }
 
-/// Starts a session for an authenticated user.
 pub(super) fn start_session(
     access: &AccessSpec,
     entropy: &(dyn Entropy + 'static),

@@ -103,7 +103,6 @@ async fn begin_with_scopes(
 /// The parameters of the callback with which a browser returns from an identity provider.
 #[expect(missing_debug_implementations, reason = "may hold a secret")]
 pub struct AuthorizationResponse<'a> {
-    /// The provider's name.
     pub provider: &'a str,
     /// The login state cookie that [`begin`] set.
     pub cookie: Option<&'a str>,

@@ -28,7 +28,6 @@ const STALE_KEYS_TTL: Duration = Duration::from_secs(24 * 3_600);
 
 /// An HTTP client for OIDC identity providers. Errors are messages for users.
 pub trait OidcClient: Send + Sync + Debug {
-    /// Fetches an issuer's discovery document.
     fn discover<'a>(&'a self, issuer: &'a str) -> BoxFuture<'a, Result<DiscoveryDocument, String>>;
 
     /// Fetches the JSON Web Key Set at `url`.

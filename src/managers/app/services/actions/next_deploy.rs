@@ -55,7 +55,6 @@ impl DeclaredService {
         ["env_file:", "build:", "${"].iter().any(|it| self.mentions(it))
     }
 
-    /// Returns the settings of the stack that override a change of the service's spec at the next deployment.
     pub(super) fn overriding_settings(
         &self,
         state: &State,

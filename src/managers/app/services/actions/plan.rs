@@ -30,7 +30,6 @@ pub struct ServiceActionPlan {
     pub effects: Vec<String>,
     /// The consequences that the user may not expect, as sentences.
     pub warnings: Vec<String>,
-    /// The fields of the service's spec that change.
     pub changes: Vec<FieldChange>,
     /// The settings of the service's stack with which its next deployment undoes the action.
     pub undone_by: BTreeSet<StackSetting>,

@@ -32,7 +32,6 @@ const SEAL: u8 = 5;
 /// The random ID of a Raft log, which each of its segment files records so that files of another log are not accepted.
 pub(super) type SegmentLogId = [u8; 16];
 
-/// The header of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SegmentHeader {
     pub(super) log: SegmentLogId,
@@ -133,16 +132,21 @@ pub(super) fn parse(log: &SegmentLogId, segment: &[u8], at: usize) -> Option<Log
 /// or the end of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RaftLogFileChange {
-    /// Records were appended to the Raft log.
     Records(Vec<RecordLocation>),
     /// The Raft log was truncated: all records above the given log index were removed, or all records if there is no
     /// index.
     Truncate(Option<u64>),
     /// The Raft log was purged: all records up to the log index `upto` were removed, and the segment files numbered below
     /// `oldest` are no longer needed.
-    Purge { upto: u64, oldest: u64 },
+    Purge {
+        upto: u64,
+        oldest: u64,
+    },
     /// A named metadata value, such as the Raft vote, was set.
-    Meta { name: String, value: Vec<u8> },
+    Meta {
+        name: String,
+        value: Vec<u8>,
+    },
     /// This segment file is complete, and the Raft log continues in the next segment file.
     Seal,
 }

@@ -62,7 +62,6 @@ impl Clock for BootClock {
     }
 }
 
-/// The daemon's handle of its watchdog process.
 #[derive(Debug)]
 pub struct WatchdogProcess {
     clock: BootClock,

@@ -29,7 +29,6 @@ const MAX_DATAGRAM_BYTES: usize = 65_536;
 /// Identifies a UDP flow: the client's address, and the address of this host that it sends to.
 type FlowKey = (SocketAddrV6, [u8; 16]);
 
-/// The UDP listener for one published port.
 pub(crate) struct UdpListener {
     shared: Arc<SharedState>,
     socket: UdpSocket,

@@ -7,7 +7,6 @@ use super::{
     IPV4, IPV6, RulesetBatch, TABLE, encode, expression, nested, number, text,
 };
 
-/// The name of the set and of the chain.
 const NAME: &str = "lease";
 const ADD_TABLE: u16 = 10 << 8;
 const DELETE_TABLE: u16 = 10 << 8 | 2;

@@ -15,7 +15,6 @@ use super::super::pages::{LocalResponse, ProxyError};
 use super::super::worker::WorkerThreadState;
 use super::RequestInfo;
 
-/// The maximum number of verified credentials that are cached.
 const MAX_CACHED_CREDENTIALS: usize = 1024;
 
 /// The middleware that requires a valid user name and password.
@@ -147,7 +146,6 @@ fn verify(password: &str, hash: &str) -> bool {
     bcrypt::verify(password, hash).unwrap_or(false)
 }
 
-/// The base-64 alphabet of crypt hashes.
 const CRYPT_ALPHABET: &[u8; 64] =
     b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 

@@ -54,7 +54,6 @@ impl CorsHandler {
         Some(response)
     }
 
-    /// Adds the CORS headers to a response.
     pub(super) fn add_cors_headers(&self, headers: &mut HeaderMap, origin: Option<&HeaderValue>) {
         // Also without `Origin`, because a cache may reuse the response for a request that has one.
         if self.policy.origins.iter().any(|it| it == "*") {

@@ -159,7 +159,6 @@ impl ForwardAuthClient {
         }
     }
 
-    /// Converts the auth service's denial into the response for the client.
     fn denial_response(
         &self,
         head: &Parts,

@@ -28,7 +28,6 @@ pub(in super::super) struct RateLimiter {
     buckets: Mutex<ClientTokenBuckets>,
 }
 
-/// The token buckets of the clients of one rate limiter.
 #[derive(Debug, Default)]
 struct ClientTokenBuckets {
     by_client: BTreeMap<IpAddr, TokenBucket>,

@@ -13,7 +13,6 @@ pub(super) fn request(method_and_target: &str, headers: &str) -> String {
     format!("{method_and_target} HTTP/1.1\r\nHost: shop.test\r\n{headers}\r\n")
 }
 
-/// Starts a proxy whose route has one task.
 pub(super) async fn proxy_with_task(
     middlewares: Vec<Middleware>,
     pool: RouteBackendPool,

@@ -117,6 +117,5 @@ pub struct StackFormVolume {
     pub full_name: String,
     /// The backup labels, without their prefix.
     pub backup: BTreeMap<String, String>,
-    /// The preset of the database that has its data in the volume.
     pub preset: Option<String>,
 }

@@ -10,13 +10,11 @@ use crate::Labels;
 pub enum ProbeHandlerSpec {
     /// An HTTP request. The path's leading slash is optional.
     Http {
-        /// Whether to use TLS.
         tls: bool,
         port: u16,
         /// The path, with the query.
         path: String,
     },
-    /// A TCP connection to a port.
     Tcp(u16),
     /// A gRPC health check. An absent gRPC service name and an empty one both check the whole server, but each is written
     /// differently in the probe's label.
@@ -54,7 +52,6 @@ pub enum ProbeLabelSetting {
     DelaySeconds(u64),
     /// The time between two attempts.
     IntervalSeconds(u64),
-    /// The timeout of one attempt.
     TimeoutSeconds(u64),
     /// The time for which a task may be unready before its update counts it as failed.
     DeadlineSeconds(u64),
@@ -62,8 +59,10 @@ pub enum ProbeLabelSetting {
     Failures(u32),
     /// The number of consecutive successes after which the probe has succeeded.
     Successes(u32),
-    /// A header of the HTTP request.
-    Header { name: String, value: String },
+    Header {
+        name: String,
+        value: String,
+    },
     /// A probe setting whose name and value are exactly as the user wrote them.
     Verbatim {
         name: String,
@@ -91,7 +90,6 @@ impl ProbeKind {
         labels.insert(format!("{}.{name}", self.label()), value);
     }
 
-    /// Removes the labels of the probe's handler and of all its settings.
     pub fn remove_labels(self, labels: &mut Labels) {
         let (label, below) = (self.label(), format!("{}.", self.label()));
         labels.retain(|name, _| *name != label && !name.starts_with(&below));

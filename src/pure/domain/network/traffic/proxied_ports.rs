@@ -47,7 +47,6 @@ pub enum ProxiedProtocol {
 /// A service that responds to a share of the calls to a port.
 #[derive(Clone, Copy, Debug)]
 pub struct TrafficDestination<'a> {
-    /// The endpoints of the responding service.
     pub service: &'a EndpointSet,
     /// The share of the calls, in millionths.
     pub share: u32,

@@ -13,7 +13,6 @@ use crate::network::tunnel::TunnelKey;
     reason = "one per field of the message that older agents read"
 )]
 pub struct OverlayPeer {
-    /// The ID of the cluster node that is this overlay network peer.
     pub node: NodeId,
     /// The node's host name.
     pub hostname: String,

@@ -17,7 +17,6 @@ pub const REQUEST_RATE_SECONDS: u64 = 1_000_000;
 /// The period for which nodes keep a reading every [`SHORTEST_STEP_SECONDS`]; older readings are a minute apart.
 const DENSE_RANGE: Duration = Duration::from_secs(15 * 60);
 const SHORTEST_STEP_SECONDS: u64 = 10;
-/// The maximum number of points in a series.
 const MAX_POINTS: u64 = 300;
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
@@ -26,7 +25,6 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 pub struct SeriesSteps {
     /// The start of the first step.
     pub start: Timestamp,
-    /// The length of each step.
     pub step: Duration,
     pub count: u64,
 }

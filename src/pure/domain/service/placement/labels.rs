@@ -46,9 +46,7 @@ pub struct PlacementLabels {
     pub prefer: Vec<Constraint>,
     /// The maximum difference in task count between any two values of a spread label.
     pub skew: Option<u64>,
-    /// The hard topology spread constraints.
     pub spread: Vec<SpreadConstraint>,
-    /// The taints that the tasks tolerate.
     pub tolerate: Vec<String>,
     /// The priority. The service's tasks can preempt tasks of a lower priority.
     pub priority: i32,
@@ -195,7 +193,6 @@ impl NodeSpec {
         }
     }
 
-    /// Whether tasks of a service tolerate the node's taints.
     pub fn is_tolerated_by(&self, spec: &ServiceSpec) -> bool {
         let tolerated = || words(spec.labels.get(TOLERATE).map(String::as_str).unwrap_or_default());
         self.taints().all(|taint| tolerated().any(|it| it == taint))

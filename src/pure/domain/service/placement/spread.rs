@@ -19,7 +19,6 @@ pub const HOSTNAME_KEY: &str = "node.hostname";
 pub struct SpreadConstraint {
     /// The node attribute whose values are the domains: `node.labels.NAME`, `engine.labels.NAME` or `node.hostname`.
     pub key: String,
-    /// The limit that applies to each domain.
     pub limit: SpreadLimit,
 }
 

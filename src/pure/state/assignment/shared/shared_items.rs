@@ -102,7 +102,6 @@ impl SharedItems {
         }
     }
 
-    /// The endpoint sets of all services on a network.
     pub(crate) fn sets_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<EndpointSet>> {
         let [first, last] = [ServiceId::MIN, ServiceId::MAX].map(|end| (network, end));
         self.sets.range(first..=last).map(|(_, set)| set)
@@ -116,7 +115,6 @@ impl SharedItems {
         self.gateways.range(first..=last).map(|(_, gateway)| gateway)
     }
 
-    /// Whether two versions have the same secrets and configs.
     pub(crate) fn has_same_secrets_and_configs(&self, other: &Self) -> bool {
         self.proxy_secrets == other.proxy_secrets && self.pages == other.pages
     }

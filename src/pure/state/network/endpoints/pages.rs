@@ -39,7 +39,6 @@ pub(super) fn update(index: &mut EndpointIndex, before: &View, touched: &BTreeSe
     }
 }
 
-/// The name of a service and of its error page config.
 fn page_of(view: &View, id: ServiceId) -> Option<(String, String)> {
     let service = view.service(id).filter(|it| !it.removing)?;
     let page = view.current_spec(service)?.labels.get(ROUTE_PAGE)?.trim();

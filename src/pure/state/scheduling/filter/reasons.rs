@@ -21,7 +21,6 @@ pub enum NodeRejectionCategory {
     NotReady,
     /// The node has too little free CPU, memory or generic resources for the task.
     Resources,
-    /// The user's constraints exclude the node.
     Constraints,
     /// The service does not tolerate a taint of the node.
     Taints,
@@ -37,7 +36,6 @@ pub enum NodeRejectionCategory {
     Replicas,
     /// The task would exceed the maximum skew of a spread label.
     Skew,
-    /// The node lacks the label of a spread constraint.
     SpreadLabel,
     /// The task would violate a spread constraint.
     Spread,
@@ -58,9 +56,7 @@ pub enum NodeRejectionCategory {
 pub enum NodeRejectionReason<'a> {
     /// The node has never connected.
     Unknown,
-    /// The node is unreachable.
     Down,
-    /// The node's agent is disconnected.
     Disconnected,
     /// A user has paused or drained the node.
     Unavailable(Availability),
@@ -68,7 +64,6 @@ pub enum NodeRejectionReason<'a> {
     Degraded(&'a str),
     /// The node has too little of a resource.
     Insufficient(ResourceShortfall<'a>),
-    /// A constraint excludes the node.
     Constraint(&'a Constraint),
     /// A constraint cannot be parsed.
     InvalidConstraint(&'a str),

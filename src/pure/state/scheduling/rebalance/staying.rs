@@ -17,7 +17,6 @@ pub struct UnmovedTasks {
     pub service: ServiceId,
     /// The replicas (slots) whose tasks rebalancing does not move.
     pub slots: Vec<Slot>,
-    /// The node on which rebalancing leaves the tasks.
     pub node: NodeId,
     /// The reason why rebalancing does not move the tasks.
     pub obstacle: RebalanceObstacle,

@@ -25,7 +25,6 @@ pub struct StandbyAttempts {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct StandbyNodeRecord {
-    /// Whether the node has pulled the services' images.
     has_images: bool,
     /// The time from which a further failure makes the node unfit; `None` while it has the images and its updates succeed.
     deadline: Option<Timestamp>,
@@ -67,7 +66,6 @@ impl StandbyAttempts {
         self.failures.get(&node).copied()
     }
 
-    /// Records that an update has succeeded.
     pub fn succeeded(&mut self, update: StandbyUpdate) {
         let mut record = StandbyNodeRecord { is_unfit: false, ..self.record_of(update.to) };
         if record.has_images || update.pulls_images {
@@ -77,7 +75,6 @@ impl StandbyAttempts {
         self.standby = Some((update.to, record));
     }
 
-    /// Records that an update has failed.
     pub fn failed(&mut self, update: StandbyUpdate, policy: FailoverPolicy, now: Timestamp) {
         self.failures.insert(update.to, now);
         let node = update.replaces.unwrap_or(update.to);

@@ -21,7 +21,13 @@ const IGNORE_FILE_NAME: &str = ".dockerignore";
 /// The maximum size of a Dockerfile or a `.dockerignore` file, in bytes.
 const MAX_TEXT_BYTES: usize = 1 << 20;
 
-/// The files that a build reads.
+impl BuilderKind {
+    pub(crate) fn needed_for(spec: &BuildSpec) -> anyhow::Result<Self> {
+        let is_needed = BuildContextFiles::of(spec, Self::BuildKit)?.needs_buildkit();
+        Ok(if is_needed { Self::BuildKit } else { Self::Classic })
+    }
+}
+
 pub(super) struct BuildContextFiles<'a> {
     directory: &'a Path,
     dockerfile: String,
@@ -71,7 +77,6 @@ impl<'a> BuildContextFiles<'a> {
         Ok(Self { directory, dockerfile, dockerfile_in_context, instructions, ignored })
     }
 
-    /// Returns the name of the Dockerfile in the archive.
     pub(super) fn dockerfile_name(&self) -> &str {
         self.dockerfile_in_context.as_deref().unwrap_or(DOCKERFILE_NAME)
     }

@@ -13,7 +13,6 @@ use crate::stack::files::StackFiles;
 const PLACEHOLDER: &str = "64999";
 /// How often the files are read. Each reading finds only the first required variable of a string.
 const MAX_READINGS: usize = 5;
-/// The maximum number of inputs that one commit asks for.
 const MAX_INPUTS: usize = 100;
 /// The maximum length of an input's name, which comes from the repository and is stored.
 const MAX_NAME_BYTES: usize = 128;

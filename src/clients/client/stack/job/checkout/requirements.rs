@@ -14,7 +14,6 @@ use crate::stack::list_with_canaries;
 use crate::stack::request::{BuildMode, DeployRequest};
 use crate::{ApiError, Client};
 
-/// The maximum number of permissions that one commit asks for.
 const MAX_PERMISSIONS: usize = 16;
 
 /// What a commit needs, as far as that is known without a plan.

@@ -147,7 +147,6 @@ impl StackForm<'_> {
     }
 }
 
-/// Returns the directory in which the official image of a database has its data.
 fn data_directory(preset: DatabasePreset, service: &Value) -> &str {
     match preset {
         DatabasePreset::Postgres => {

@@ -104,7 +104,6 @@ impl ObjectStore {
         Err(VolumeError::ObjectStore("no request was sent to the object store".to_owned()))
     }
 
-    /// Builds a signed request.
     pub(super) fn request(
         &self,
         method: Method,
