@@ -184,8 +184,7 @@ pub struct ApiService {
     pub endpoint: ApiEndpoint,
     pub update_status: Option<ApiUpdateStatus>,
     pub service_status: Option<ServiceStatus>,
-    /// The service's progress towards its desired state, as text for listings. Older daemons, from before version 4 of
-    /// the cluster's data format, omit this field.
+    /// The service's progress towards its desired state, as text for listings. Docker's own API lacks this field.
     pub progress: Option<String>,
     pub autoscale: Option<Autoscale>,
     pub autoscaled: Option<AutoscaleEvent>,

@@ -31,8 +31,7 @@ pub struct StatusResponse {
     pub raft: Option<RaftStatus>,
     pub backups: Option<BackupSchedule>,
     pub cluster: Option<ClusterStatus>,
-    /// The pending upgrade of the cluster state's data format, if any. Daemons that predate format version 2 omit this
-    /// field.
+    /// The pending upgrade of the cluster state's data format, if any.
     pub upgrade: Option<FormatUpgradeStatus>,
     pub alarms: Vec<StatusAlarm>,
     /// The alarms and the services that have not converged, grouped by cause; the most urgent first. Older daemons omit this
@@ -161,16 +160,14 @@ pub struct ClusterStatus {
     pub services: ServiceCounts,
     pub tasks: TaskCounts,
     /// A text that says how many of the cluster's networks are encrypted, and with which encryption implementation;
-    /// `None` if no network is encrypted. Daemons that predate version 4 of the cluster state's data format omit this
-    /// field.
+    /// `None` if no network is encrypted.
     pub encryption: Option<String>,
     /// The tasks that stop without a leader; absent if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub self_fencing: Option<SelfFencingStatus>,
     /// The first few services that have not converged.
     pub behind: Vec<UnconvergedService>,
-    /// Advice to the operator about individual services. Daemons that predate version 3 of the cluster state's data
-    /// format omit this field.
+    /// Advice to the operator about individual services.
     #[serde(default)]
     pub hints: Vec<ClusterStatusHint>,
     /// The number of additional hints (advice about services) that the cluster status does not list; absent if there are
@@ -244,8 +241,7 @@ pub struct UnconvergedService {
     pub service: String,
     pub wanted: u64,
     pub running: u64,
-    /// The service's task counts as display text, including the completed tasks of a job. Daemons that predate version 4
-    /// of the cluster state's data format omit this field.
+    /// The service's task counts as display text, including the completed tasks of a job.
     pub progress: Option<String>,
     pub reason: String,
     /// Whether the service has a problem, rather than tasks that are only starting. Older daemons omit this field.

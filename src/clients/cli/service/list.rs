@@ -107,7 +107,7 @@ fn row(service: &reply::ApiService, now: Timestamp) -> OutputRow {
         .with_labels(&spec.labels)
 }
 
-/// Formats a service's progress from Docker's task counts, which are all that older daemons report.
+/// Formats a service's progress from Docker's task counts, for a daemon that sends no text for it.
 fn progress_from_task_counts(service: &reply::ApiService) -> String {
     let status = service.service_status.clone().unwrap_or_default();
     let (running, wanted) = (status.running_tasks, status.desired_tasks);

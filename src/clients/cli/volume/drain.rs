@@ -16,8 +16,7 @@ use crate::os::{self, StdoutKind};
 async fn pinning_volumes(ctx: &CommandContext, node: &str) -> anyhow::Result<Vec<ApiVolume>> {
     let node = ctx.client.inspect_node(node).await?;
     let filters = FilterArgs::default().with("node", &node.id);
-    // Older daemons do not track which node holds a service's volumes, so an error counts as an empty list.
-    let mut found = ctx.client.list_volumes(&filters, false).await.unwrap_or_default();
+    let mut found = ctx.client.list_volumes(&filters, false).await?;
     found.retain(|it| !it.tied.is_empty());
     Ok(found)
 }

@@ -1,6 +1,5 @@
 //! The routes below `/x/v1/users` and `/x/v1/providers`.
 
-use anyhow::Context as _;
 use swarm_api_types::accounts::login::CallerResponse;
 use swarm_api_types::accounts::{
     AccountResponse, AuthorizationResponse, CreateAccountRequest, CreateIdentityProviderRequest,
@@ -17,14 +16,6 @@ fn users_path() -> ApiPath {
 
 fn providers_path() -> ApiPath {
     ApiPath::new(["x", "v1", "providers"])
-}
-
-/// Decodes the response to the update of an account or identity provider. An older daemon sends no body.
-fn port_status(body: &[u8]) -> anyhow::Result<RemoteApiPortStatus> {
-    if body.is_empty() {
-        return Ok(RemoteApiPortStatus::default());
-    }
-    serde_json::from_slice(body).context("cannot decode the response to the update")
 }
 
 #[doc(hidden)]
@@ -70,7 +61,7 @@ impl Client {
         name: &str,
         request: &UpdateAccountRequest,
     ) -> anyhow::Result<RemoteApiPortStatus> {
-        port_status(&self.post_raw(&users_path().join([name, "update"]), request, None).await?)
+        self.post_for(&users_path().join([name, "update"]), request, None).await
     }
 
     /// Removes an account with its API tokens and client certificates.
@@ -122,7 +113,7 @@ impl Client {
         name: &str,
         request: &UpdateIdentityProviderRequest,
     ) -> anyhow::Result<RemoteApiPortStatus> {
-        port_status(&self.post_raw(&providers_path().join([name, "update"]), request, None).await?)
+        self.post_for(&providers_path().join([name, "update"]), request, None).await
     }
 
     /// Removes an identity provider and ends its sessions.

@@ -14,7 +14,7 @@ use axum::response::Response;
 use http::{Request, StatusCode, header, request};
 use serde_json::{Map, Value, json};
 use swarm_app::networks::attachments::{
-    self, ExistingContainer, bridge, exists_on_engine, is_predefined, release, reserve,
+    self, ExistingContainer, bridge, exists_on_engine, is_predefined, reserve,
 };
 use swarm_app::node_control::NetworkChange;
 use swarm_domain::TaskId;
@@ -169,18 +169,8 @@ pub(crate) async fn rename(
             requests.push(request);
         }
     }
-    match reserve(&ctx.app, &req.by.caller, attachment_key(&found), &requests).await {
-        // A manager of an earlier release has reserved other addresses.
-        Ok(reserved) => {
-            for it in
-                reserved.iter().filter(|it| requests.iter().all(|own| own.addr != Some(it.addr)))
-            {
-                release(&ctx.app, &[it.addr]).await;
-            }
-        }
-        Err(error) => {
-            tracing::warn!(%error, container = name, "the renamed container keeps its former name in DNS");
-        }
+    if let Err(error) = reserve(&ctx.app, &req.by.caller, attachment_key(&found), &requests).await {
+        tracing::warn!(%error, container = name, "the renamed container keeps its former name in DNS");
     }
     Ok(response)
 }

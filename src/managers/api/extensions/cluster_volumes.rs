@@ -146,8 +146,7 @@ pub(crate) async fn adopt(
     Ok(json(StatusCode::CREATED, &ClusterVolumeAdoption { validated }))
 }
 
-/// `POST /x/v1/cluster-volumes/{name}/forget`: removes a cluster volume, but not its data. This is no parameter of `DELETE`,
-/// which an earlier release would ignore.
+/// `POST /x/v1/cluster-volumes/{name}/forget`: removes a cluster volume, but not its data.
 pub(crate) async fn forget(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,

@@ -66,8 +66,8 @@ impl LogMerger {
     }
 }
 
-/// Subscribes to the logs of tasks. The log filter is applied again on this node, because agents of earlier releases
-/// ignore it.
+/// Subscribes to the logs of tasks. An agent filters each container by itself; filtering again puts the last lines of all
+/// containers in the order of time.
 async fn subscribe(
     ctx: &HandlerContext,
     tasks: Vec<TaskId>,

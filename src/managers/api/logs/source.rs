@@ -19,7 +19,7 @@ pub struct ServiceLogOptions {
     pub since: Option<Timestamp>,
     /// The only output stream to send (stdout or stderr); both if absent.
     pub only: Option<LogStream>,
-    /// The conditions that log lines must meet. A log source may ignore them, as agents of earlier releases do.
+    /// The conditions that log lines must meet. A log source may ignore them.
     pub filter: LogFilter,
 }
 

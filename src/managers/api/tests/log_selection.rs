@@ -1,4 +1,4 @@
-//! Tests of the selection of tasks and log lines. The mock source ignores filters, as agents of earlier releases do.
+//! Tests of the selection of tasks and log lines. The mock source ignores filters.
 
 use super::*;
 
@@ -43,7 +43,7 @@ async fn read(api: &TestApi, path: &str, query: &str) -> String {
 }
 
 #[tokio::test]
-async fn the_manager_filters_what_an_older_agent_sends() {
+async fn the_manager_filters_what_its_source_sends() {
     let api = TestApi::manager().await;
     let tasks = web_with_tasks(&api, &[TaskState::Running]).await;
     for (second, text) in [(1, "error a\n"), (2, "error b\n"), (3, "fine\n"), (4, "error c\n")] {

@@ -1,6 +1,4 @@
 //! Requests the list of a volume's backups, the content of a dump, or a restore test from a node.
-//!
-//! These are separate request types, which a node of an earlier release refuses.
 
 use bytes::Bytes;
 use prost::Message;

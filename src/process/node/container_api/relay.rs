@@ -45,7 +45,7 @@ pub fn relay(path: &OsString) -> ExitCode {
 
 async fn run(path: &Path) -> io::Result<()> {
     // A busy host may take so long to start this process that the daemon starts another one.
-    // Release 0.7 locks another file, so that this process takes the socket over from it.
+    // A relay outlives its daemon. That of release 0.7 locks another file, so this one can take the socket from it.
     let lock = std::fs::File::create(path.with_extension("lock2"))?;
     let Ok(_lock) = Flock::lock(lock, FlockArg::LockExclusiveNonblock) else { return Ok(()) };
     let (to, new) = (daemon_socket_path(path), path.with_extension("new"));

@@ -1,7 +1,7 @@
 //! The everyday actions on a service, and the edits of a spec that they consist of.
 //!
 //! An action names only what changes, so every other field of the spec is kept. The manager applies these edits for the
-//! dashboard. The command line applies the same ones itself, because it must also work with managers of older releases.
+//! dashboard. The command line applies the same ones itself.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! Selects lines of task logs by pattern, time and container.
 //!
-//! The agent filters first, so that only the selected lines leave the node. Agents and managers of earlier releases ignore
-//! a filter, so the manager and the command line apply it as well. Filtering twice gives the same lines as filtering once.
+//! The agent filters first, so that only the selected lines leave the node. The manager and the command line apply the
+//! filter again, to the lines of all containers. Filtering twice gives the same lines as filtering once.
 
 use std::collections::{BTreeMap, VecDeque};
 
