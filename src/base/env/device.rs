@@ -31,7 +31,6 @@ pub trait StorageDevice: Send + Sync + Debug + 'static {
     /// Opens a file for durable in-place overwrites at given offsets.
     fn open_slots(&self, path: &Path) -> io::Result<Box<dyn OverwritableFile>>;
 
-    /// Opens a file to which data is only appended.
     fn open_append(&self, path: &Path) -> io::Result<Box<dyn AppendOnlyFile>>;
 
     /// Creates a directory and its parents durably, accessible to its owner only; succeeds if it exists.

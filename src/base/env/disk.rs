@@ -91,7 +91,6 @@ impl std::str::FromStr for LogStorageFormat {
     }
 }
 
-/// The error for a text that names no [`LogStorageFormat`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a Raft log storage format: expected sled or segments")]
 pub struct UnknownLogFormat(String);

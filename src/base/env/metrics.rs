@@ -14,7 +14,6 @@ pub use page::MetricsPage;
 use kinds::label;
 
 label! {
-    /// The outcome of a Raft proposal, as a metric label.
     ProposalOutcome "outcome" {
         /// The proposal was committed and applied.
         Applied = "taken",
@@ -161,7 +160,6 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Writes the metrics that only managers have.
     pub fn write_manager(&self, page: &mut MetricsPage) {
         page.write_histogram(
             "swarm_raft_append_duration_seconds",

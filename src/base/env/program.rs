@@ -10,7 +10,6 @@ use tokio::process::Command;
 use super::Env;
 use super::process::ProcessGroupGuard;
 
-/// The limits within which a program runs.
 #[derive(Clone, Copy, Debug)]
 pub struct SubprocessLimits {
     /// The time after which the program is killed.

@@ -21,7 +21,6 @@ pub struct AsyncTaskScope {
     latency: Option<Arc<dyn SimulatedLatency>>,
 }
 
-/// The result of blocking work of any type.
 type AnyResult = Box<dyn Any + Send>;
 
 /// Supplies the simulated duration of blocking work. In a simulation, the caller sleeps for that time and then does the

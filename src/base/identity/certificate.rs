@@ -120,7 +120,6 @@ impl Certificate {
         parsed.is_ok_and(|(_, it)| it.public_key().subject_public_key.data.as_ref() == public_key)
     }
 
-    /// Checks that the certificate is valid at a time.
     pub fn check_validity(&self, now: Timestamp) -> Result<(), IdentityError> {
         let (from, until) = (self.not_before, self.not_after);
         if now > until {

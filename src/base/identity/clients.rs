@@ -27,7 +27,6 @@ use super::tls::{ServerTls, roots, time};
 /// Validity of a manager's server certificate; managers replace it long before it expires.
 const SERVER_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
 
-/// A client's certificate with its key.
 #[derive(Clone, Debug)]
 pub struct ClientCertificate {
     pub certificate_pem: String,

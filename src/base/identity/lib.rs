@@ -103,7 +103,6 @@ pub enum IdentityError {
         from.brief(), until.brief(), now.brief()
     )]
     ClockSkew { from: Timestamp, until: Timestamp, now: Timestamp },
-    /// The node's certificate files cannot be read or written.
     #[error("the node's certificate in {path} cannot be {action}: {reason}")]
     Files {
         path: String,

@@ -73,7 +73,6 @@ pub struct ConnectionLimits {
     pub anonymous: usize,
     /// The maximum number of connections without a certificate from one IP address.
     pub anonymous_per_ip: usize,
-    /// The maximum number of connections of one node.
     pub per_node: usize,
     /// The interval of checks whether connected nodes were removed or demoted.
     pub sweep: Duration,

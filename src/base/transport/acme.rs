@@ -31,7 +31,6 @@ const MAX_LISTED_ORDERS: usize = 100;
 struct AcmeHttpClient {
     env: Env,
     roots: Vec<&'static str>,
-    /// The last HTTP response from the ACME server.
     last: Arc<Mutex<Option<Response<Bytes>>>>,
 }
 

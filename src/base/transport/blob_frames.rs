@@ -21,7 +21,6 @@ impl From<TunnelError> for BlobStoreError {
     }
 }
 
-/// Sends a message of a blob transfer.
 pub async fn send_blob_frame(to: &TunnelSender, frame: Frame) -> Result<(), BlobStoreError> {
     Ok(to.send(BlobFrame { kind: Some(frame) }.encode_to_vec().into()).await?)
 }

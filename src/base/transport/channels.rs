@@ -200,7 +200,6 @@ impl ManagerChannelPool {
         entries.retain(|(known, _), _| *known != addr);
     }
 
-    /// Converts the status of a failed call to a [`LinkError`].
     pub fn link_error(
         &self,
         addr: SocketAddr,

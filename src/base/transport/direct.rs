@@ -177,7 +177,6 @@ fn configure_socket(tcp: TcpStream) -> io::Result<TcpStream> {
     Ok(tcp)
 }
 
-/// Writes each frame with a length prefix.
 async fn write<S>(to: WriteHalf<S>, mut frames: mpsc::Receiver<LineFrame>) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Send,

@@ -144,7 +144,6 @@ pub async fn fetch_from_identity_provider(
     fetch_buffered(env, request, TrustedRoots::SYSTEM, Duration::from_secs(5)).await
 }
 
-/// Sends a request to an admission webhook and returns its complete response.
 pub async fn fetch_from_admission_webhook(
     env: &Env,
     webhook: &AdmissionWebhook,

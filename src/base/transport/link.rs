@@ -23,7 +23,6 @@ pub struct AgentSessionStreams {
     pub incoming: mpsc::Receiver<Result<ManagerMessage, LinkError>>,
 }
 
-/// The connections of an agent to the managers.
 #[async_trait]
 pub trait ManagerLink: Send + Sync + Debug {
     /// Connects to a manager and opens a session, without waiting for the manager's first message

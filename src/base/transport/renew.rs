@@ -43,10 +43,8 @@ pub enum CertificateRenewalError {
     NoManager,
 }
 
-/// The async task that renews the node's certificate.
 #[derive(Clone, Debug)]
 pub struct CertificateRenewal {
-    /// The node's identity (TLS certificate and key) whose certificate is renewed.
     pub identity: TlsIdentityHandle,
     pub dir: CertificateDir,
     pub channels: ManagerChannelPool,

@@ -18,8 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::Stream;
-use futures::stream;
+use futures::{Stream, stream};
 use swarm_env::Clock;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,7 +27,6 @@ use tonic::{Response, Status, Streaming};
 /// How long the server keeps a request stream open. The limit forces a new authorization, because the client's
 /// certificate may have expired or its manager may have been demoted since the stream was opened.
 const MAX_STREAM_AGE: Duration = Duration::from_secs(60);
-/// The requests that are sent over a stream.
 pub type RequestQueue<Q> = ReceiverStream<Q>;
 pub type ResponseStream<A> = Pin<Box<dyn Stream<Item = Result<A, Status>> + Send>>;
 

@@ -37,7 +37,6 @@ struct HealthCheckResponse {
 
 #[derive(Debug)]
 pub enum HttpProbeError {
-    /// The path or a header is invalid.
     InvalidRequest(http::Error),
     /// The server sent no valid response.
     NoResponse(hyper::Error),

@@ -56,11 +56,9 @@ pub struct Tunnel {
     pub from: TunnelReceiver,
 }
 
-/// The sending half of a tunnel.
 #[derive(Clone, Debug)]
 pub struct TunnelSender(mpsc::Sender<LineFrame>);
 
-/// The receiving half of a tunnel.
 #[derive(derive_more::Debug)]
 #[debug("TunnelReceiver")]
 pub struct TunnelReceiver(TunnelFrames);

@@ -137,7 +137,6 @@ impl SshTarget {
         Ok(Self { user, host: host.to_owned(), port, socket })
     }
 
-    /// Returns the host's name or IP address.
     pub fn host(&self) -> &str {
         &self.host
     }

@@ -37,7 +37,6 @@ impl ApiPath {
         self
     }
 
-    /// Appends a query parameter, if it has a value.
     #[must_use]
     pub(crate) fn optional_query(self, key: &str, value: Option<&str>) -> Self {
         match value {
@@ -58,7 +57,6 @@ impl ApiPath {
         self.optional_query(key, is_set.then_some(value))
     }
 
-    /// Adds filters, if there are any.
     #[must_use]
     pub(crate) fn filters(self, filters: &FilterArgs) -> Self {
         if filters.is_empty() { self } else { self.query("filters", &filters.to_json()) }

@@ -40,7 +40,6 @@ pub async fn header_of_service(spec: &ServiceSpec) -> anyhow::Result<Option<Stri
     Ok(all.map(|all| all.expose().to_owned()))
 }
 
-/// Returns the caller's credentials for a registry, if there are any.
 pub async fn credentials(registry: &str) -> anyhow::Result<Option<Value>> {
     let Some(path) = config_path() else { return Ok(None) };
     let text = match std::fs::read_to_string(&path) {

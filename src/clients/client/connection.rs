@@ -63,7 +63,6 @@ pub enum ConnectError {
     /// All remote managers are unreachable, or the TLS handshake with them failed.
     #[error("cannot reach the swarm at {endpoint}: {reason}")]
     Tls { endpoint: TlsEndpoint, reason: io::Error },
-    /// The `ssh` program cannot be started.
     #[error("cannot run ssh to connect to {remote}: {reason}")]
     SshNotStarted { remote: SshTarget, reason: io::Error },
     /// None of several managers responds through `ssh`, which has printed the reasons itself.
@@ -74,7 +73,6 @@ pub enum ConnectError {
     SshExited { remote: SshTarget, status: Option<ExitStatus> },
 }
 
-/// Explains the exit status of `ssh`.
 fn describe_ssh_exit(status: Option<ExitStatus>) -> String {
     match status.and_then(|status| status.code()) {
         Some(255) => "ssh could not log in; try `ssh` with the same user and host".to_owned(),

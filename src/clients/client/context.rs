@@ -48,7 +48,6 @@ impl DaemonSelection {
         host.map(|host| Address::resolve(host, tls_directory, &store.docker)).transpose()
     }
 
-    /// Returns the address of the default context, as it is shown to the user.
     pub fn default_address(&self, store: &ContextStore) -> String {
         let socket = || self.socket.clone().map(|path| Address::Socket(path).to_string());
         let docker_host = || self.docker_host(store).map(str::to_owned);
@@ -95,7 +94,6 @@ pub struct StoredContext {
     pub host: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// The directory with the context's own TLS files, if it has any.
     #[serde(skip)]
     tls_directory: Option<PathBuf>,
 }
@@ -162,7 +160,6 @@ impl ContextStore {
         Ok(self.file()?.with_file_name("tls").join(format!("{}.d", context.replace('/', "_"))))
     }
 
-    /// Removes the TLS files of an imported context, if it has any.
     pub fn remove_tls_files(&self, context: &str) -> anyhow::Result<()> {
         let directory = self.tls_directory(context)?;
         match std::fs::remove_dir_all(&directory) {

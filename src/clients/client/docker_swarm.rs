@@ -15,8 +15,7 @@ use swarm_domain::collections::CollectMap as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::grpc::GrpcConnection;
-use crate::address::Address;
-use crate::address::tls;
+use crate::address::{Address, tls};
 use crate::{ApiPath, Client, REQUEST_TIMEOUT, os};
 
 /// The name in the certificates of all managers of Docker Swarm.

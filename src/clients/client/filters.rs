@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_values::UsageError;
 
-/// The filters of a list request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FilterArgs(BTreeMap<String, BTreeSet<String>>);
 

@@ -12,11 +12,10 @@ use swarm_domain::container::RegistryAuth;
 
 use super::observer::ClientWithOutputObserver;
 use super::{ApiError, ApiPath, Client, auth};
-pub use swarm_domain::service::image::has_resolved_image;
 use swarm_domain::service::image::{
     DistributionInspect, ImageReference, is_resolved_digest, pin_digest,
 };
-pub use swarm_domain::service::image::{replace, tagged};
+pub use swarm_domain::service::image::{has_resolved_image, replace, tagged};
 use swarm_domain::validate::is_image;
 
 /// Pins the image in a spec to its tag's current digest. A digest that the user pinned is kept. Fails if a warning cannot be

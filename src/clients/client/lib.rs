@@ -362,7 +362,6 @@ pub struct ResponseStream {
 }
 
 impl ResponseStream {
-    /// Returns the next chunk of the stream, or `None` at its end.
     pub async fn next(&mut self) -> anyhow::Result<Option<Bytes>> {
         while let Some(frame) = self.body.frame().await {
             if let Ok(data) =
@@ -432,7 +431,6 @@ pub(crate) fn explain_unknown_route(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-/// Whether an error is a response of the daemon with this code.
 #[doc(hidden)]
 pub fn has_code(error: &anyhow::Error, code: ErrorCode) -> bool {
     error.downcast_ref::<ApiError>().is_some_and(|it| it.code == code)

@@ -74,7 +74,6 @@ impl FrameDecoder {
     }
 }
 
-/// Whether log lines start with a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timestamps {
     Present,

@@ -47,7 +47,6 @@ pub trait Observer: Send {
     }
 }
 
-/// The progress of a transfer in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct ByteProgress<'a> {
     /// What is being done, such as `Uploading shop/web`.

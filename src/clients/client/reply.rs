@@ -171,7 +171,6 @@ pub struct ApiManagerStatus {
     pub addr: String,
 }
 
-/// A service with its spec and status.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiService {
@@ -260,7 +259,6 @@ pub struct ApiExternalServiceInstance {
     pub message: String,
 }
 
-/// The current run of a job.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct JobStatus {
@@ -384,7 +382,6 @@ pub struct PortStatus {
     pub ports: Option<Vec<PortConfig>>,
 }
 
-/// A network of the swarm or of the engine.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiNetwork {
@@ -422,7 +419,6 @@ pub struct PruneResponse {
     pub networks_deleted: Option<Vec<String>>,
 }
 
-/// A secret or config with its spec.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiSecretOrConfig {
@@ -440,7 +436,6 @@ pub struct ApiSecretOrConfig {
     pub used_by: Vec<ApiSecretOrConfigConsumer>,
 }
 
-/// An object that uses a secret or config.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiSecretOrConfigConsumer {

@@ -5,7 +5,6 @@ use anyhow::Context as _;
 use crate::command_context::{CommandContext, OutputStreams};
 use crate::os;
 
-/// Prints the unlock key with instructions for its use.
 pub fn print_unlock_command(ctx: &mut CommandContext, key: &str) -> anyhow::Result<()> {
     ctx.out.text(format_args!(
         "To unlock a swarm manager after it restarts, run the `swarm unlock`\ncommand and provide \

@@ -13,7 +13,6 @@ use crate::node_address::NODE_PORT;
 const VIRTUAL_INTERFACE_PREFIXES: [&str; 8] =
     ["docker", "br-", "veth", "virbr", "lxdbr", "cni", "ov", "swarm-"];
 
-/// The address that a host advertises, and the reason for the choice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AdvertisedAddress {
     pub(crate) ip: IpAddr,

@@ -9,7 +9,6 @@ use swarm_client::is_not_found;
 use swarm_client::reply::ApiNode;
 use swarm_domain::node::connectivity::abbreviated_list;
 
-use super::advertise;
 use super::existing::{ExistingCluster, manager_address};
 use super::install::PlannedHost;
 use super::plan::NodeGoal;
@@ -17,8 +16,8 @@ use super::port_check::{
     PortCheck, PortCheckFindings, PortCheckHost, PortCheckStage, PortCheckStanding,
 };
 use super::program::NodePrograms;
-use super::retry_until;
 use super::survey::SurveyedHost;
+use super::{advertise, retry_until};
 use crate::node_address::{NODE_PORT, NodeAddressOptions};
 
 /// How long a new node may take to reach the others through the overlay network. Two nodes behind NAT try two endpoints before
@@ -45,7 +44,6 @@ pub(crate) fn goal_of(node: &ApiNode, existing: &ExistingCluster) -> NodeGoal {
     }
 }
 
-/// Returns the addresses and the role of a node.
 pub(crate) fn describe_node(node: &ApiNode, standing: PortCheckStanding) -> Option<PortCheckHost> {
     let machine = &node.description.machine;
     let control = manager_address(node)

@@ -138,7 +138,6 @@ impl NetworkFacts {
     }
 }
 
-/// The state of a host's Docker Engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EngineFacts {
     Missing,
@@ -215,7 +214,6 @@ impl DaemonSupervisor {
     }
 }
 
-/// The release of a `swarm` program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProgramRelease {
     version: String,

@@ -18,7 +18,6 @@ const PACKAGE_UNIT: &str = include_str!("../../../scripts/package/swarm.service"
 /// The path of the program in [`PACKAGE_UNIT`].
 const PACKAGE_PROGRAM_PATH: &str = "/usr/bin/swarm";
 
-/// A host that is to be a node, with its plan.
 pub(crate) struct PlannedHost {
     pub(crate) host: SurveyedHost,
     pub(crate) membership: HostMembership,
@@ -106,7 +105,6 @@ impl PlannedHost {
         Ok(())
     }
 
-    /// Returns the upload that the host needs, if any.
     pub(crate) fn upload<'a>(&'a self, programs: &'a NodePrograms) -> Option<ProgramUpload<'a>> {
         let program = programs.get(&self.host.facts.architecture).ok()?;
         self.plan.installs_program().then_some(ProgramUpload { host: &self.host, program })

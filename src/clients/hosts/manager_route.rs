@@ -14,7 +14,6 @@ use super::facts::FactLines;
 use super::not_ready_reason;
 use super::survey::SurveyedHost;
 
-/// The result of a host's attempt to connect to a manager.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ManagerProbe {
     pub(crate) route: ManagerRoute,

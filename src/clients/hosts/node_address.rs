@@ -23,7 +23,6 @@ impl NodeAddressOptions {
         AddressRequest { advertise: &self.advertise_addr, listen: &self.listen_addr }
     }
 
-    /// Returns the body of a request that joins a node with these options through one of the managers.
     pub fn join_request(&self, managers: &[String], token: &str) -> SwarmJoinBody {
         SwarmJoinBody {
             listen_addr: self.listen_addr.clone(),

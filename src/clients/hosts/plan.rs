@@ -18,7 +18,6 @@ const OLDEST_ENGINE: [u32; 3] = [20, 10, 0];
 const MAX_CLOCK_OFFSET_SECONDS: u64 = 60;
 /// The free space that a new node needs for its state and for packages.
 const MIN_FREE_STATE_BYTES: u64 = 1_000_000_000;
-/// The ports of the reverse proxy.
 pub(crate) const HTTP_PORTS: [u16; 2] = [80, 443];
 
 /// What a host is to become.
@@ -167,7 +166,6 @@ impl InstallPlan {
         plan
     }
 
-    /// Whether the plan needs the program to be uploaded.
     pub(crate) fn installs_program(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, InstallStep::Program(_)))
     }

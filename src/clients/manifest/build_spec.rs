@@ -28,7 +28,6 @@ pub struct BuildSpec {
     pub labels: BTreeMap<String, String>,
     /// The network of the `RUN` instructions, such as `host`.
     pub network: Option<String>,
-    /// Whether to build without the cache.
     pub no_cache: bool,
     /// Whether to pull the base images even if the builder has them.
     pub pull: bool,
@@ -73,7 +72,6 @@ pub enum DockerfileSource {
     Default,
     /// A path that is absolute, or relative to the context.
     File(String),
-    /// The text of `dockerfile_inline`.
     Inline(String),
 }
 

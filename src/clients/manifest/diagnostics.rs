@@ -103,7 +103,6 @@ impl Diagnostics {
         self.ignored.borrow_mut().entry(key.to_owned()).or_insert(position);
     }
 
-    /// Records that a variable was interpolated.
     pub(super) fn record_variable_use(&self, used: VariableUse) {
         self.variable_uses.borrow_mut().push(used);
     }

@@ -35,7 +35,6 @@ pub struct RunningStack {
     pub services: Vec<(ServiceSpec, Option<Autoscale>)>,
     /// The cluster's networks as the Engine API lists them.
     pub networks: Vec<Value>,
-    /// The stack's own configs, with their content.
     pub configs: Vec<SecretOrConfigSpec>,
 }
 

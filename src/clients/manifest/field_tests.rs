@@ -277,7 +277,6 @@ fn every_kubernetes_field_is_honoured_named_or_refused() {
     assert_all_fields_have_an_effect("kubernetes");
 }
 
-/// Returns the error of `--strict` for a project, if there is one.
 fn strict_error(project: &Project) -> Option<String> {
     let (stack, log) = convert(project);
     project.report_settings_without_effect(&stack, &log);

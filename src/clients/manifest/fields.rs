@@ -82,7 +82,6 @@ impl<'a> YamlMappingReader<'a> {
         self.parsed(name, |text| Ok::<_, String>(text.to_owned()))
     }
 
-    /// Reads a scalar field and parses it with `read`.
     #[track_caller]
     pub(super) fn parsed<T, E: Display>(
         &self,
@@ -137,7 +136,6 @@ impl<'a> YamlMappingReader<'a> {
         items.map(|(number, item)| Self::new(item, path(number), self.log)).collect()
     }
 
-    /// Reads a list of strings and parses each item with `read`.
     #[track_caller]
     pub(super) fn parsed_list<T, E: Display>(
         &self,

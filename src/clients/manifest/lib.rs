@@ -160,7 +160,6 @@ impl Stack {
     }
 }
 
-/// A service that the files describe.
 #[derive(Clone, Debug)]
 pub struct StackService {
     /// The service's spec without its secrets and configs, whose IDs must be looked up in the cluster. Networks are

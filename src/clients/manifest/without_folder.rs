@@ -59,7 +59,6 @@ pub struct DeployedStack<'a> {
     pub variables: &'a StoredVariables,
 }
 
-/// The result of converting stack files without their folder.
 #[derive(Debug, Default)]
 pub struct StackWithoutFolder {
     /// The stack, which must not be deployed if there are errors or missing variables.

@@ -39,7 +39,6 @@ pub fn parse_config(text: &str) -> Result<SecretOrConfigRef, String> {
     }
 }
 
-/// Parses a reference to a secret or config.
 pub fn parse(text: &str) -> Result<SecretOrConfigRef, String> {
     let mut request = SecretOrConfigRef {
         source: String::new(),

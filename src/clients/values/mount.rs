@@ -4,8 +4,7 @@ use serde_json::{Map, Value, json};
 use swarm_domain::container::{Mount, MountKind};
 use swarm_domain::volume::image_mount::IMAGE_OPTIONS;
 
-use super::csv;
-use super::number;
+use super::{csv, number};
 
 /// The options for each kind of mount, under the names of the Engine API.
 #[derive(Default)]

@@ -6,12 +6,10 @@ use swarm_domain::service::{PortConfig, Protocol, PublishMode};
 
 use super::csv;
 
-/// Parses a port or a range of ports.
 pub fn parse(text: &str) -> Result<Ports, String> {
     if text.contains('=') { long(text).map(|port| Ports(vec![port])) } else { short(text) }
 }
 
-/// The ports of one `--publish`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ports(pub Vec<PortConfig>);
 

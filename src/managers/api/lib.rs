@@ -55,7 +55,6 @@ use swarm_env::Env;
 use swarm_raft::Store;
 use tokio::sync::watch;
 
-/// The addresses that the API listens on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiSettings {
     /// The path of the API's Unix socket; a stale socket file is replaced.

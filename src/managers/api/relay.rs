@@ -45,7 +45,6 @@ const MAX_REPEATS: u32 = 5;
 pub type DaemonConnector =
     Box<dyn Fn() -> BoxFuture<'static, io::Result<UnixStream>> + Send + Sync>;
 
-/// The proxy for one client's connection.
 #[derive(derive_more::Debug)]
 #[debug("RelayProxy({socket:?})")]
 pub struct RelayProxy {
@@ -55,7 +54,6 @@ pub struct RelayProxy {
     pub scope: AsyncTaskScope,
 }
 
-/// Why an attempt has no response.
 enum AttemptError {
     /// No daemon has looked at the request.
     NotHandled,

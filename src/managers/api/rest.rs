@@ -49,7 +49,6 @@ pub(super) async fn metrics(
     Ok(read.json(&usage::usage_response(&read.view, &query, &readings)))
 }
 
-/// Returns an empty success response.
 fn empty_ok() -> Response {
     json(StatusCode::OK, &json!({}))
 }

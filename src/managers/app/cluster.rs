@@ -164,7 +164,6 @@ pub async fn unlock_key(app: &App) -> Result<String, Error> {
     Ok(cluster.autolock.key.as_ref().map(UnlockKey::text).unwrap_or_default())
 }
 
-/// A cluster credential that can be rotated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RotatableCredential {
     WorkerToken,
@@ -270,7 +269,6 @@ fn start_root_rotation(app: &App, cluster: &Cluster) -> Result<TrustBundle, Erro
     Ok(TrustBundle { generation: cluster.trust.generation + 1, rotation })
 }
 
-/// Checks the alerts of `spec` that differ from the stored ones.
 pub(super) fn check_changed_alerts(spec: &ClusterSpec, stored: &ClusterSpec) -> Result<(), Error> {
     for alert in spec.alerts.iter().flatten().filter(|it| stored.alert_named(&it.name) != Some(it))
     {

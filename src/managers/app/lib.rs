@@ -181,7 +181,6 @@ impl App {
         Ok(self.dispatcher()?.tunnels())
     }
 
-    /// Reads a snapshot of the cluster state with the given consistency level.
     pub async fn read(&self, freshness: ReadConsistency) -> Result<RequestStateSnapshot, Error> {
         let store = self.store()?;
         if let Some(dry_run) = &self.dry_run {

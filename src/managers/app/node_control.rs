@@ -252,7 +252,6 @@ pub enum LeaveMode {
     ForceWithGrace,
 }
 
-/// A client's certificate with its key.
 #[derive(Clone, Debug)]
 pub struct ClientCertificate {
     pub certificate_pem: String,
@@ -337,7 +336,6 @@ pub enum NodeControlError {
 pub struct NodeDiagnostics {
     /// The status of this node's own components, which the health checks evaluate.
     pub local: swarm_health::LocalNodeStatus,
-    /// The status of this node's Raft member, on a manager.
     pub raft: Option<swarm_raft::RaftMemberHealth>,
     /// The number of this node's tasks in each task state, according to its agent.
     pub tasks: BTreeMap<TaskState, usize>,

@@ -79,7 +79,6 @@ pub fn random_value(app: &App) -> Vec<u8> {
     hex::encode(&app.env.entropy.key()).into_bytes()
 }
 
-/// Checks that the value of a secret with the label of a certificate is one.
 pub(super) fn check_certificate(spec: &SecretOrConfigSpec, data: &[u8]) -> Result<(), Error> {
     if spec.labels.contains_key(CERTIFICATE) {
         let checked = certificate::check_pem(data).and_then(|_| Ok(check_site_key(data)?));

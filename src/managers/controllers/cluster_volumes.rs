@@ -24,7 +24,6 @@ const BACK_OFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(500), Duration::from_secs(30));
 /// The delay before a call that the plugin has refused as invalid is repeated, in case the plugin was replaced.
 const INVALID_CALL_DELAY: Duration = Duration::from_secs(300);
-/// The maximum number of volumes with a call in progress.
 const MAX_CONCURRENT_CALLS: usize = 64;
 
 /// An operation on a volume, and whether the volume or snapshot is being removed. Removal thus ends the backoff.

@@ -36,7 +36,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// The interval at which a waiting request checks that its node is not down.
 const REACHABILITY_CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// The maximum number of bytes in one message of an upload.
 const MAX_UPLOAD_MESSAGE_BYTES: usize = 256 << 10;
 /// The number of blobs that are replicated to one node concurrently.
 const CONCURRENT_REPLICATIONS: usize = 4;

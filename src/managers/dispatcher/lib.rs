@@ -194,7 +194,6 @@ impl Dispatcher {
         drop(settled.wait_for(|applied| *applied >= revision).await);
     }
 
-    /// The broker for the logs of tasks on any node.
     pub fn logs(&self) -> LogBroker {
         self.shared.logs.clone()
     }

@@ -23,10 +23,9 @@ use swarm_leader::DialManager;
 use swarm_raft::Store;
 use swarm_transport::{KeyedConnectionLimiter, peer};
 use swarm_wire::node::logs_client::LogsClient;
-use swarm_wire::node::logs_server;
 use swarm_wire::node::manager_message::Kind as ToAgent;
 use swarm_wire::node::{
-    LogMessage, LogOptions, LogRequest, LogSubscription, ManagerMessage, PublishReply,
+    LogMessage, LogOptions, LogRequest, LogSubscription, ManagerMessage, PublishReply, logs_server,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;

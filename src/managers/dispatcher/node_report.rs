@@ -17,7 +17,6 @@ use swarm_domain::{Format, Node, NodeId, Timestamp};
 use swarm_state::Change;
 use tonic::Status;
 
-/// Maximum size in bytes of the node description that an agent reports.
 const MAX_DESCRIPTION_BYTES: usize = 256 << 10;
 /// Maximum length in bytes of a text, such as an error message, in a status that an agent reports. Longer texts are
 /// truncated, since the Raft log stores them for every task.

@@ -61,7 +61,6 @@ type TunnelId = [u8; 16];
 /// Serves the API on a connection that a node has forwarded.
 type ApiConnectionHandler = dyn Fn(DuplexStream, ForwardedApiClient) + Send + Sync;
 
-/// An agent's session with this manager.
 #[derive(Clone, Debug)]
 pub(super) struct ConnectedAgent {
     pub(super) session: SessionId,

@@ -171,7 +171,6 @@ impl From<RestoreOptions> for VolumeRestore {
 pub struct StoredBackup {
     /// The path of the backup file on the node that wrote it; empty if the backup was piped into a command.
     pub file: String,
-    /// The size of the backup file in bytes.
     pub bytes: u64,
 }
 

@@ -27,7 +27,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of health checks of external service instances that run concurrently; further checks wait.
 const MAX_CONCURRENT_CHECKS: usize = 64;
 
-/// The key of an external service instance: its service and its address.
 type InstanceKey = (ServiceId, SocketAddrV4);
 
 /// The schedule and the latest result of the health check of one external service instance.

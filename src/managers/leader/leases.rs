@@ -32,7 +32,6 @@ const TAKEOVER_WINDOW: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseRenewal {
     pub node: NodeId,
-    /// The agent's session with the manager.
     pub session: SessionId,
     /// Identifies the agent's process across its sessions; `None` for an earlier release.
     pub instance: Option<NonZeroU64>,
@@ -60,7 +59,6 @@ pub struct LeaseResponse {
     pub lacks_quorum: bool,
 }
 
-/// The leader's record of one node's lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LeaseEntry {
     pub(super) session: SessionId,

@@ -99,7 +99,6 @@ pub struct PlannerObservations {
     pub loads: ServiceLoadTable,
 }
 
-/// Why a leadership term ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TermEndReason {
     /// This manager is no longer the leader.

@@ -46,7 +46,6 @@ struct ServiceLoadTableState {
     changed: Notify,
 }
 
-/// Returns the autoscaled services, with their policies.
 pub fn autoscaled_services(state: &State) -> impl Iterator<Item = (ServiceId, Autoscale)> {
     let wanted = state.services.values().filter(|service| !service.removing);
     wanted.filter_map(|service| Some((service.id, state.autoscaling_policy(service)?)))

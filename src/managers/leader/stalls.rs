@@ -19,7 +19,6 @@ const STALL_MEMORY: Duration = Duration::from_secs(30);
 /// The number of stalls that count. Each one adds the whole length of a timeout to it.
 const MAX_COUNTED_STALLS: usize = 7;
 
-/// The stalls of one leadership term.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StallDetector {
     /// When the leader was last seen running.

@@ -61,7 +61,6 @@ pub struct BackupSummary {
     pub salt: String,
 }
 
-/// An error in writing or reading a backup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupFileError {
     #[error(
@@ -81,7 +80,6 @@ pub enum BackupFileError {
     Newer(u32),
     #[error("this backup is damaged: {0}; use another one")]
     Damaged(String),
-    /// The passphrase does not decrypt the backup.
     #[error("wrong passphrase for this backup")]
     WrongPassphrase,
 }

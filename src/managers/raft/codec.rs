@@ -53,7 +53,6 @@ pub(super) enum CodecError {
          release wrote it; upgrade this manager"
     )]
     Format { found: u8 },
-    /// The bytes are truncated or damaged.
     #[error("{what} cannot be decoded: {reason}")]
     Damaged { what: &'static str, reason: String },
 }
@@ -104,7 +103,6 @@ struct EncodedMembership {
     nodes: BTreeMap<u64, ([u8; 16], String)>,
 }
 
-/// Encodes a Raft log entry as bytes.
 pub(super) fn encode_entry(entry: &Entry) -> Result<Vec<u8>, CodecError> {
     let mut tail = Vec::new();
     // The entries that openraft writes itself are the same in every format, unless they have a wide ID.
@@ -135,7 +133,6 @@ pub(super) fn newer_format(bytes: &[u8]) -> Option<u8> {
     bytes.first().copied().filter(|format| *format > NEWEST_FORMAT)
 }
 
-/// Decodes a Raft log entry from bytes.
 pub(super) fn decode_entry(bytes: &[u8]) -> Result<Entry, CodecError> {
     const WHAT: &str = "an entry of the log";
     let (format, content) = open_format(bytes, NEWEST_FORMAT, WHAT)?;
@@ -314,7 +311,6 @@ pub(super) fn encode_message<T: Serialize>(message: &T) -> Result<Bytes, CodecEr
     Ok(out.into())
 }
 
-/// Decodes a value that `encode_message` has encoded.
 pub(super) fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     const WHAT: &str = "a message from another manager";
     let (message, rest) = get(open_format(bytes, FORMAT, WHAT)?.1, WHAT)?;

@@ -36,7 +36,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest that a transfer of leadership may take.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// The settings that a Raft member starts with.
 #[derive(Clone, derive_more::Debug)]
 #[debug("RaftSettings({dir:?}, {raft_id:?}, {addr:?})")]
 pub struct RaftSettings {
@@ -85,7 +84,6 @@ pub struct ReplicationProgress {
     pub purged: u64,
 }
 
-/// The status of a Raft member, for health reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftMemberHealth {
     /// The member's current term and Raft log indexes.
@@ -149,7 +147,6 @@ impl RaftMemberHandle {
         self.member.store.clone()
     }
 
-    /// Returns a watch channel with the members of the Raft group.
     pub fn members(&self) -> watch::Receiver<RaftMembershipStatus> {
         self.member.members.clone()
     }
@@ -175,7 +172,6 @@ impl RaftMemberHandle {
         (dir.with_file_name("raft-audit"), EncryptionKey::new(key).derive(b"swarm audit log"))
     }
 
-    /// The status of this member, for health reports.
     pub fn health(&self) -> RaftMemberHealth {
         let LocalMember { inbound, stalls, log, .. } = &*self.member;
         let log = log.lock();

@@ -102,7 +102,6 @@ pub trait PeerTransport: Send + Sync + Debug {
         limit: Duration,
     ) -> Result<Bytes, PeerError>;
 
-    /// Sends a snapshot, in chunks.
     async fn snapshot(
         &self,
         to: RaftPeer,

@@ -52,7 +52,6 @@ impl fmt::Display for CommandBatch {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct CommandOutcomes(pub(super) Vec<Outcome>);
 
-/// A member of the Raft group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftNode {
     pub node: NodeId,

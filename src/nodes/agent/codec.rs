@@ -27,7 +27,6 @@ pub(super) fn encode_status(task: TaskId, status: &TaskStatus) -> Vec<u8> {
     report(task, status).encode_to_vec()
 }
 
-/// Decodes a task's status; `None` if the bytes are invalid.
 pub(super) fn decode_status(bytes: &[u8]) -> Option<(TaskId, TaskStatus)> {
     let report = TaskReport::decode(bytes).ok()?;
     let status = TaskStatus::try_from(report.status?).ok()?;
@@ -42,7 +41,6 @@ pub(super) fn encode_managers(managers: &[(NodeId, SocketAddr)]) -> Vec<u8> {
     Managers { managers }.encode_to_vec()
 }
 
-/// Decodes a list of managers; `None` if the bytes are invalid.
 pub(super) fn decode_managers(bytes: &[u8]) -> Option<Vec<(NodeId, SocketAddr)>> {
     Some(managers(&Managers::decode(bytes).ok()?))
 }

@@ -178,7 +178,6 @@ fn broken_disk_text(faults: &VolumeFaultReport) -> String {
     faults.broken_disk().map(text).unwrap_or_default()
 }
 
-/// Publishes this node's description if it has changed.
 fn publish(channels: &DescriptionInputs, description: Description) {
     channels.reports.description.send_if_modified(|known| {
         let changed = known.as_ref() != Some(&description);

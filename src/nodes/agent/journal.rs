@@ -62,7 +62,6 @@ pub(super) struct JournalContent {
     pub(super) managers: Vec<(NodeId, SocketAddr)>,
 }
 
-/// A change to write to the journal.
 #[derive(Clone, Debug)]
 pub(super) enum JournalEntry {
     /// A journal entry that records a change to the tasks and related objects that are assigned to this node.

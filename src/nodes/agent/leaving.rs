@@ -90,7 +90,6 @@ impl AgentHandle {
         left
     }
 
-    /// The order in which all tasks of this node stop.
     fn stop_order(&self) -> TaskStopOrdering {
         TaskStopOrdering::of(&self.channels.assignments.set.borrow(), |_| true)
     }
@@ -136,7 +135,6 @@ impl AgentHandle {
         }
     }
 
-    /// Notifies a manager on another node that this node is leaving.
     async fn notify_remote_manager(&self) {
         // The node's own manager has ended by now, and so does a session with it; wait for a
         // session with another manager.

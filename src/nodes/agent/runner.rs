@@ -442,5 +442,4 @@ impl TaskRunner {
     }
 }
 
-/// Error: a network of the task is not ready.
 struct NetworkNotReady;

@@ -30,11 +30,10 @@ use self::connector::ManagerConnector;
 use self::connector::migration::SessionMigrationBackoff;
 use self::logs::LogSubscriptions;
 use super::channels::{ClusterLeaveProgress, SessionInputs, publish_if_changed};
-use super::codec;
-use super::fencing;
 use super::journal::JournalEntry;
 use super::reconnect::WELCOME_TIMEOUT;
 use super::usage::PendingUsageQuery;
+use super::{codec, fencing};
 
 /// Maximum number of statuses in one report, which keeps the report well below the message size limit.
 const MAX_STATUSES_PER_REPORT: usize = 1000;
@@ -42,7 +41,6 @@ const MAX_STATUSES_PER_REPORT: usize = 1000;
 /// matters because each report causes a disk write on every manager, in addition to the engine's own writes.
 const STATUS_BATCH_DELAY: Duration = Duration::from_millis(200);
 
-/// Why the agent's session with a manager ended.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SessionEndReason {
     #[error(transparent)]

@@ -59,7 +59,6 @@ pub(super) enum MissingContainerPrerequisite {
     Network,
     /// The task's secret, config and `resolv.conf` files are not written yet.
     Files,
-    /// The image is not on this node.
     Image,
 }
 
@@ -136,7 +135,6 @@ pub(super) enum TaskRunnerOperation {
     Fail(usize),
     /// Wait for an event, because the task is running normally or may not start yet.
     AwaitEvent,
-    /// Pause or unpause the container.
     SetPaused(PauseState),
     /// The container ended by itself: report its exit code.
     Ended {
@@ -149,7 +147,6 @@ pub(super) enum TaskRunnerOperation {
     /// Another program or user removed the container: report the failure.
     Destroyed,
     RunHooks,
-    /// Report the task's readiness according to its probes.
     ReportProbeStatus,
     /// The health check or a probe failed: stop the container and report the failure.
     StopUnhealthy,

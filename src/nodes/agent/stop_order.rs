@@ -27,7 +27,6 @@ struct StoppingTask {
     addr: Option<IpAddr>,
 }
 
-/// The dependency order of tasks that stop together.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TaskStopOrdering(BTreeMap<TaskId, StoppingTask>);
 

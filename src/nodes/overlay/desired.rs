@@ -102,7 +102,6 @@ pub(super) struct DesiredNetworkState {
     vnis: Arc<BTreeMap<NetworkId, u32>>,
     /// The networks by VXLAN identifier.
     pub(super) segments: Arc<BTreeMap<u32, DesiredOverlayNetwork>>,
-    /// The WireGuard tunnel, if one is needed.
     pub(super) tunnel: Option<Arc<DesiredWireGuardTunnel>>,
     /// The addresses of all nodes that may send tunnel packets, this one included.
     pub(super) members: Arc<BTreeSet<IpAddr>>,

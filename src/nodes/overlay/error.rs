@@ -7,16 +7,13 @@ use swarm_domain::node::advice::LEAVE_DOCKER_SWARM;
 /// The reason why the node's network cannot be set up.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The program `nft` is not installed.
     #[error("nftables is not installed: apt-get install nftables")]
     NftMissing,
-    /// `nft` refused the overlay's rules.
     #[error("nft refused the rules of the overlay: {reason}")]
     Nft {
         /// The first line of the error message that `nft` printed.
         reason: String,
     },
-    /// `iptables` refused the overlay's rules.
     #[error("iptables cannot let overlay traffic pass the FORWARD chain: {reason}")]
     Iptables {
         /// The first line of the error message that `iptables` printed.

@@ -89,7 +89,6 @@ pub struct OverlaySettings {
     pub run_dir: PathBuf,
 }
 
-/// The result of applying the desired network to the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkApplyReport {
     /// The number of changes to interfaces, neighbour and forwarding entries, routes and sysctls, and to the overlay's

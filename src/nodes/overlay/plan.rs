@@ -89,7 +89,6 @@ pub(super) enum NetworkInterfaceKind {
     Other,
 }
 
-/// The target of an entry of the forwarding database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FdbEntryTarget {
     /// The VXLAN interface sends the frames to the node with this address.

@@ -41,7 +41,6 @@ pub(super) async fn run(
     })
 }
 
-/// The first line of a program's output, for messages.
 pub(super) fn first_line(text: &str) -> String {
     text.lines().next().unwrap_or("no reason given").trim().to_owned()
 }

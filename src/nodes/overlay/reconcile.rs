@@ -5,8 +5,7 @@ use std::time::Duration;
 use swarm_domain::collections::CollectMap as _;
 use swarm_env::Outcome;
 
-use super::desired::DesiredNetworkState;
-use super::desired::published;
+use super::desired::{DesiredNetworkState, published};
 use super::drift::{ExpectedNetwork, is_overlay_interface};
 use super::kernel::missing::missing;
 use super::nft::LoadedRuleset;

@@ -21,8 +21,7 @@ use std::net::Ipv4Addr;
 
 use balance::LoadBalancingRule;
 pub(super) use balance::{LoadBalancedService, counted, service};
-pub(super) use base::OWN_HOST_MARK;
-pub(super) use base::{anti_spoofing, fixed, network, node, removed_task};
+pub(super) use base::{OWN_HOST_MARK, anti_spoofing, fixed, network, node, removed_task};
 pub(super) use batch::lease_batches;
 pub(super) use ipv6::IPV6_CLIENT_MARK;
 pub(super) use service_traffic::service_traffic;
@@ -57,7 +56,6 @@ pub(super) enum RulesetFragmentKey {
     ServiceTraffic,
 }
 
-/// All fragments of the nftables ruleset, by key.
 pub(super) type RulesetFragments = Table<RulesetFragmentKey, RulesetFragment>;
 
 /// A part of the nftables ruleset: set elements, chains and counters that change together.

@@ -17,10 +17,9 @@ use tokio::sync::watch;
 
 use super::config::ProxyConfig;
 use super::dashboard_socket::DashboardSocket;
-use super::pid_files;
 use super::protocol::{ProxyCommand, ProxyReport};
 use super::traffic::{TrafficExpiry, add_usage};
-use super::{ProxyConfigSources, ReverseProxySettings};
+use super::{ProxyConfigSources, ReverseProxySettings, pid_files};
 
 /// The interval between pings of the proxy process. A hung process is killed 1.6 s after the next one.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
@@ -270,9 +269,7 @@ impl ProxySupervisor {
     }
 }
 
-/// The reason why supervision of a proxy process stopped.
 enum ProxySupervisionEndReason {
-    /// The agent is shutting down.
     AgentShutdown,
     /// Supervision ended because there are no more routes and no callers of services to serve.
     NotNeeded,

@@ -14,11 +14,9 @@ pub struct StreamedCommand {
     pub argv: Vec<String>,
     /// The command's standard input. If the channel closes before [`CommandInput::End`], the command is killed.
     pub input: Option<mpsc::Receiver<CommandInput>>,
-    /// The timeout after which the command is killed.
     pub timeout: CommandTimeout,
 }
 
-/// The timeout after which a command is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandTimeout {
     /// The command is killed after it has run for this time.

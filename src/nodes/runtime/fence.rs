@@ -1,6 +1,5 @@
 //! The ways to keep a running task from writing.
 
-/// Whether a running container is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseState {
     Paused,

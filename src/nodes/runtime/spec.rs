@@ -30,7 +30,7 @@ use swarm_domain::container::{
 };
 use swarm_domain::labels::DEVICES;
 use swarm_domain::network::mac_text;
-use swarm_domain::task::attachment;
+use swarm_domain::task::{LABEL_SERVICE_NAME, attachment};
 use swarm_domain::{Extra, Nanos, Task, TaskId};
 
 use super::template::{expand, expand_confidential};
@@ -45,7 +45,6 @@ pub use sources::{
 pub(super) use subpaths::pause_container_mounts;
 pub use subpaths::{SubpathMount, subpath_directory, subpath_mounts};
 
-use swarm_domain::task::LABEL_SERVICE_NAME;
 pub use swarm_domain::task::{LABEL_NODE, LABEL_TASK};
 /// The label that marks a container as a task's; its value is always empty.
 const LABEL_MARK: &str = "com.docker.swarm.task";

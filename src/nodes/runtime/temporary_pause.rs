@@ -17,7 +17,6 @@ pub struct TemporaryPause {
     pub status: watch::Sender<TemporaryPauseStatus>,
 }
 
-/// How a temporary pause has begun.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TemporaryPauseStatus {
     /// The container is not paused yet.

@@ -37,7 +37,6 @@ pub trait ThrowawayRuntime: Send + Sync {
     /// The end of a container's output.
     fn last_output<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<Vec<u8>, Error>>;
 
-    /// Removes all throwaway containers with their volumes.
     fn remove_throwaways(&self) -> BoxFuture<'_, Result<(), Error>>;
 }
 

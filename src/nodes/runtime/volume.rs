@@ -7,9 +7,7 @@ use swarm_domain::Labels;
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct EngineVolume {
     pub name: String,
-    /// The driver's name.
     pub driver: String,
-    /// The options with which the volume was created.
     pub options: Labels,
     /// Whether the driver provides the same data on every node.
     pub is_global: bool,

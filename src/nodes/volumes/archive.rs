@@ -14,8 +14,7 @@ use tar::{Builder, EntryType, Header};
 use self::pax::{attribute_key, encode_record};
 use self::tar_reader::{DISK_USAGE_PREFIX, TarEntry, TarReader};
 use super::error::VolumeError;
-use super::tree::BLOCK_SIZE;
-use super::tree::{OverwrittenPathKind, VolumeTree};
+use super::tree::{BLOCK_SIZE, OverwrittenPathKind, VolumeTree};
 
 /// Estimated disk space of one directory entry, without the file's content.
 const ENTRY_SIZE: u64 = 4 << 10;

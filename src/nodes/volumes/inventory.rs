@@ -23,7 +23,6 @@ const MAX_REMOVAL_RETRIES: u32 = 20;
 const REMOVAL_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 impl VolumeManager {
-    /// Responds with the disk usage of the volumes.
     pub async fn report_disk_usage(
         &self,
         wanted: VolumeCount,

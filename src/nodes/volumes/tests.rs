@@ -20,8 +20,7 @@ use super::marker;
 use super::transfer::digest_cache::{CachedFileDigests, DigestCaches, VolumeDigestCache};
 use super::transfer::source::VolumeCopySource;
 use super::transfer::target::VolumeCopyTarget;
-use super::tree::BLOCK_SIZE;
-use super::tree::{MARKER_FILE, OverwrittenPathKind, VolumeTree};
+use super::tree::{BLOCK_SIZE, MARKER_FILE, OverwrittenPathKind, VolumeTree};
 
 fn tree(root: &Path) -> VolumeTree {
     VolumeTree { root: root.to_owned(), owner: RootUserMapping::default() }

@@ -38,7 +38,6 @@ const MAX_INDIVIDUAL_FLUSHES: usize = 512;
 /// `MIN_FILES_PER_THREAD` files.
 const METADATA_SCAN_THREADS: usize = 4;
 const MIN_FILES_PER_THREAD: usize = 1_000;
-/// Number of files that are flushed concurrently.
 const FILE_FLUSH_THREADS: usize = 16;
 
 /// Whether a path that a volume transfer is about to overwrite was a hard link to another file.
@@ -109,7 +108,6 @@ const fn nanos(seconds: i64, rest: i64) -> i64 {
 }
 
 impl VolumeTree {
-    /// A path as text for users.
     pub(super) fn display_path(&self, path: &[u8]) -> String {
         self.root.join(name_of(path)).display().to_string()
     }

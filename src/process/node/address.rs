@@ -17,10 +17,8 @@ use super::settings::NODE_PORT;
 #[error("{0}")]
 pub(super) struct AddressError(String);
 
-/// An address of this host, and its interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct HostAddress {
-    /// The name of the interface.
     pub interface: String,
     pub addr: IpAddr,
 }
@@ -126,7 +124,6 @@ impl AdvertisedInterface {
 /// The listen address that the Docker CLI sends if its user gives none.
 pub(super) const LISTEN_DEFAULT: &str = "0.0.0.0:2377";
 
-/// The address at which other nodes reach this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct AdvertisedAddress {
     pub(super) addr: SocketAddr,

@@ -57,7 +57,6 @@ pub struct ContainerApiSockets {
     pub scope: AsyncTaskScope,
 }
 
-/// What a socket for containers serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SocketKind {
     /// The cluster's API, with a role.

@@ -34,7 +34,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay between attempts to encrypt the data key with the cluster's new unlock key.
 const AUTOLOCK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The dependencies and settings that a manager is started with.
 #[derive(Clone, Debug)]
 pub(super) struct ManagerDependencies {
     pub(super) env: Env,

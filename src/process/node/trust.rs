@@ -10,9 +10,8 @@
 
 use std::time::Duration;
 
-use swarm_domain::Cluster;
-use swarm_domain::NodeId;
 use swarm_domain::node::Role;
+use swarm_domain::{Cluster, NodeId};
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_identity::{
     CertificateDir, Identity, IdentityError, TlsIdentityHandle, issue_manager_credentials,

@@ -13,7 +13,6 @@ use super::backups::overdue;
 use super::membership::NodeHandle;
 use super::resources::DiskMeasurements;
 
-/// The components of a node that report their health.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeHealthSources {
     pub(super) agent: Option<swarm_agent::AgentHandle>,
@@ -40,7 +39,6 @@ fn listed_role(agent: &swarm_agent::AgentHandle, node: NodeId) -> Option<Role> {
 }
 
 impl NodeHandle {
-    /// Collects the health of all components.
     pub(super) fn collect_vitals(&self) -> NodeDiagnostics {
         let parts = self.inner.parts.borrow().clone();
         let (state, agent) = (self.inner.local.borrow().clone(), parts.agent.as_ref());

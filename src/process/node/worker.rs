@@ -47,7 +47,6 @@ pub enum ShutdownKind {
     WholeHost,
 }
 
-/// The dependencies and settings that a worker is started with.
 #[derive(Clone, Debug)]
 pub(super) struct WorkerDependencies {
     pub(super) env: Env,

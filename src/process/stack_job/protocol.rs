@@ -29,7 +29,6 @@ pub(super) struct GitJobRequest {
     pub(super) deploy: Option<GitJobDeploy>,
 }
 
-/// The deployment that a git job performs.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct GitJobDeploy {
     pub(super) stack: String,

@@ -17,7 +17,6 @@ use tokio::process::Command;
 
 use super::protocol::StackJobRequest;
 
-/// The maximum size of one line that a job writes, in bytes.
 const MAX_LINE_BYTES: u64 = 16 << 20;
 
 /// Runs each stack job in a sandboxed child process.

@@ -144,7 +144,6 @@ pub struct IdentityProviderResponse {
     pub name: String,
     pub issuer: String,
     pub audience: String,
-    /// The OIDC client ID.
     pub client: String,
     /// The OIDC scopes that a dashboard login requests in addition to `openid`; empty for the default scopes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -167,13 +166,11 @@ pub struct CreateIdentityProviderRequest {
     pub issuer: String,
     #[serde(default)]
     pub audience: String,
-    /// The OIDC client ID.
     #[serde(default)]
     pub client: String,
     /// The OIDC scopes that a dashboard login requests in addition to `openid`; empty for the default scopes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scopes: Vec<String>,
-    /// The OIDC client secret.
     #[serde(default)]
     pub secret: String,
     /// A host name or address that clients will use to connect to the managers.

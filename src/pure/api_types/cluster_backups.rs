@@ -29,7 +29,6 @@ pub struct BackupSchedule {
     pub error: String,
 }
 
-/// A file in the directory of scheduled backups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct BackupFileResponse {

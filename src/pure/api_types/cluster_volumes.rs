@@ -85,14 +85,12 @@ pub struct ApiVolumeSnapshot {
     pub creation_error: Option<CsiError>,
 }
 
-/// The request to change the availability of a cluster volume.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ClusterVolumeUpdateRequest {
     pub availability: VolumeAvailability,
 }
 
-/// The request to make an existing volume of a plugin a cluster volume.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct ClusterVolumeAdoptionRequest {

@@ -14,7 +14,6 @@ pub struct ErrorResponse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorCode {
-    /// The request is malformed, or a value in it is invalid.
     Invalid,
     /// The request would change more of a secret or config than its labels.
     ContentImmutable,

@@ -24,7 +24,6 @@ pub struct ListedImage {
     pub need: Option<String>,
 }
 
-/// A node whose images could not be listed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct UnreachableNode {

@@ -42,7 +42,6 @@ pub enum LogEvent {
     Heartbeat,
 }
 
-/// A line of a container's log, with its origin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct LogLineMessage {
@@ -66,7 +65,6 @@ pub struct LogLineMessage {
     pub truncated: bool,
 }
 
-/// One of the two output streams of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutputStreamName {

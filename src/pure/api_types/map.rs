@@ -66,7 +66,6 @@ pub struct ClusterOverviewService {
     /// For a job, the number of its completed tasks and the total number of its tasks.
     pub completed: Option<[u64; 2]>,
     pub progress: String,
-    /// The reason why the service has not converged.
     pub reason: String,
     pub failing: bool,
     /// The state of the service's last rolling update.

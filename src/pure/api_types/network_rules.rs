@@ -9,7 +9,6 @@ pub struct NetworkPolicyRulesResponse {
     pub rules: Vec<ApiNetworkPolicyRule>,
 }
 
-/// A network policy rule and the service that stores it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ApiNetworkPolicyRule {

@@ -104,7 +104,6 @@ pub struct RequestMetrics {
     pub sent_bytes: u64,
 }
 
-/// A problem with a routing label of a service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RouteLabelProblem {

@@ -42,7 +42,6 @@ pub struct SecretOrConfigDetails {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ConfigContent {
-    /// The size of the content, in bytes.
     pub bytes: usize,
     /// The content as text; `None` if it is binary data.
     pub text: Option<String>,
@@ -72,7 +71,6 @@ pub struct SecretOrConfigConsumerResponse {
     pub current: bool,
 }
 
-/// The way in which a secret or config is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SecretOrConfigConsumerKind {
@@ -107,7 +105,6 @@ pub struct SetValueRequest {
     pub generate: bool,
 }
 
-/// The response to a [`SetValueRequest`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct SetValueResponse {

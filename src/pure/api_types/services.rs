@@ -47,7 +47,6 @@ pub struct PlacementExplanationResponse {
     pub nodes: Vec<NodePlacementAssessment>,
     /// Suggestions to the user for freeing capacity so that more tasks of the service can be scheduled.
     pub ways: Vec<String>,
-    /// The state of the service's disruption budget, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disruption_budget: Option<ApiDisruptionBudget>,
 }
@@ -126,7 +125,6 @@ pub struct UnmovedTasksRow {
     pub reason: String,
 }
 
-/// A move of a task from one node to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PlannedTaskMoveRow {

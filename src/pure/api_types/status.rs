@@ -207,7 +207,6 @@ pub struct ManagerCounts {
     pub quorum: usize,
 }
 
-/// The number of nodes in each state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NodeCounts {

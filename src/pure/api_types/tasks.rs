@@ -48,7 +48,6 @@ pub struct TaskDetailsResponse {
     pub database: Option<String>,
 }
 
-/// The state of a task, and the reason for it.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskSummary {
@@ -74,7 +73,6 @@ pub struct TaskSummary {
     pub exit: Option<ContainerExitStatus>,
 }
 
-/// The exit code of a container, with its meaning.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ContainerExitStatus {
@@ -92,7 +90,6 @@ impl From<ProcessExit> for ContainerExitStatus {
     }
 }
 
-/// An IP address of a task, with the name of its network.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct TaskNetworkAddress {
@@ -183,7 +180,6 @@ pub struct TaskContainerState {
     pub health_check: Option<ContainerHealthCheck>,
 }
 
-/// The health check of a container, with its last result.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ContainerHealthCheck {
@@ -191,8 +187,6 @@ pub struct ContainerHealthCheck {
     pub state: TaskCheckState,
     /// The time at which the last attempt ended; `None` before the first attempt.
     pub checked_at: Option<String>,
-    /// The exit code of the last attempt.
     pub exit_code: Option<i64>,
-    /// The output of the last attempt.
     pub output: String,
 }

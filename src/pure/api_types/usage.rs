@@ -113,7 +113,6 @@ pub struct ServiceConnectionsResponse {
     pub links: Vec<ServiceConnectionRate>,
 }
 
-/// The number of connections from one service to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ServiceConnectionRate {

@@ -146,7 +146,6 @@ pub struct VolumeMountingService {
     pub read_only: bool,
 }
 
-/// The state of a volume's scheduled backups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct VolumeBackupStatus {
@@ -170,7 +169,6 @@ pub struct StandbyCopyStatus {
     pub error: String,
 }
 
-/// The state of a volume's automatic failover.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct FailoverStatus {

@@ -44,9 +44,7 @@ pub const MAX_ACCOUNTS: usize = 100;
 #[doc(hidden)]
 #[deprecated(note = "use `MAX_ACCOUNTS`")]
 pub const ACCOUNTS_MAX: usize = MAX_ACCOUNTS;
-/// The maximum number of keys, and of grants, per account.
 const MAX_KEYS_OR_GRANTS_PER_ACCOUNT: usize = 20;
-/// The maximum validity period of a key.
 pub const MAX_KEY_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The permission level that an API call requires. Each level includes the levels before it.
@@ -103,7 +101,6 @@ impl AccessRole {
         }
     }
 
-    /// The lowest role that includes the permission, or `None` if no role does.
     const fn lowest_with(permission: Permission) -> Option<Self> {
         match permission {
             Permission::Anonymous | Permission::Authenticated | Permission::Read => {
@@ -361,7 +358,6 @@ impl AccessSpec {
         self.accounts.iter().find(|it| it.name == name).ok_or_else(account_not_found)
     }
 
-    /// Finds an account by name, for modification.
     pub fn account_mut(&mut self, name: &str) -> Result<&mut Account, String> {
         self.account(name)?;
         self.accounts.iter_mut().find(|it| it.name == name).ok_or_else(|| name.to_owned())

@@ -24,7 +24,6 @@ use super::Secret;
 pub const CERTIFICATE: &str = super::labels::CERTIFICATE;
 /// The value of [`CERTIFICATE`] for certificates that the cluster ordered through ACME.
 pub const BY_ACME: &str = "acme";
-/// The value of [`CERTIFICATE`] for certificates that a user supplied.
 pub const BY_USER: &str = "own";
 /// The label of secrets in which the leader stores ACME state. Its value is an [`StoredAcmeRecordKind`].
 pub const ACME: &str = super::labels::ACME;
@@ -33,7 +32,6 @@ pub const ACME: &str = super::labels::ACME;
 pub const ACME_NAMES: &str = super::labels::ACME_NAMES;
 /// The label with the ACME directory URL of the CA that an account, order or certificate belongs to.
 pub const ACME_SERVER: &str = super::labels::ACME_SERVER;
-/// The label with an ACME account's email address.
 pub const ACME_EMAIL: &str = super::labels::ACME_EMAIL;
 /// The label with an order's URL at the CA; absent until the CA has created the order.
 pub const ACME_URL: &str = super::labels::ACME_URL;

@@ -356,7 +356,6 @@ impl CaSpec {
     }
 }
 
-/// Encryption of the managers' data.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EncryptionSpec {

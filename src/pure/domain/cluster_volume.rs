@@ -20,7 +20,6 @@ use self::csi::{CsiError, ProvisionedSnapshot, ProvisionedVolume};
 use self::spec::{ClusterVolumeSpec, Topology, TopologyRequirement, VolumeSharing, VolumeUsage};
 use super::{ClusterVolumeId, Labels, Meta, NodeId, TaskId, Timestamp};
 
-/// A volume of a CSI plugin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterVolume {
     pub id: ClusterVolumeId,
@@ -138,9 +137,7 @@ pub enum ClusterVolumeOperation {
     /// Unpublishes and unstages the volume on a node.
     Unmount(NodeId, AttachmentGeneration),
     Detach(NodeId, AttachmentGeneration),
-    /// Takes the snapshot with this name.
     CreateSnapshot(String),
-    /// Deletes the snapshot with this name.
     DeleteSnapshot(String),
     /// Deletes the volume with its data.
     Delete,
@@ -160,9 +157,7 @@ pub struct OperationFailure {
 #[serde(rename_all = "PascalCase")]
 #[display("{volume}@{snapshot}")]
 pub struct SnapshotReference {
-    /// The name of the cluster volume.
     pub volume: String,
-    /// The name of the snapshot.
     pub snapshot: String,
 }
 

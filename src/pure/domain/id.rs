@@ -14,7 +14,6 @@ pub const TEXT_LEN: usize = 25;
 
 const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
-/// The error for a string that is not a valid object ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not an id: {TEXT_LEN} characters of 0-9 and a-z are expected")]
 pub struct InvalidId {

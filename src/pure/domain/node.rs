@@ -199,7 +199,6 @@ pub struct Description {
     /// The CPUs and memory that the node has.
     pub resources: Resources,
     pub engine: EngineDescription,
-    /// Version of the `swarm` program on the node.
     #[serde(rename = "AgentVersion")]
     pub agent_version: String,
     /// The newest data format version that the node's agent supports; absent if the agent is older than data format
@@ -319,7 +318,6 @@ impl Description {
 /// The local images of a node, keyed by the name of the service that uses each image.
 pub type LocalImages = BTreeMap<String, LocalImage>;
 
-/// The image that a tag stands for on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LocalImage {

@@ -249,7 +249,6 @@ pub struct StickyCookie {
 /// A middleware that processes a route's requests or responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Middleware {
-    /// HTTP Basic authentication.
     BasicAuth {
         /// The allowed users as `name:hash` entries, hashed with bcrypt, `$apr1$` or `{SHA}`.
         users: Vec<String>,
@@ -288,7 +287,6 @@ pub enum Middleware {
     StripPrefix(Vec<String>),
     /// Like [`Self::StripPrefix`], for the prefix that a regular expression in Go's syntax matches.
     StripPrefixRegex(String),
-    /// Prepends a prefix to the path.
     AddPrefix(String),
     /// Replaces the path, and passes the original in `X-Replaced-Path`.
     ReplacePath(String),

@@ -150,7 +150,6 @@ pub struct Config {
 pub struct SecretOrConfigSpec {
     /// The name, unique among secrets or among configs.
     pub name: String,
-    /// The user-defined labels of the secret or config.
     #[serde(deserialize_with = "null_default")]
     pub labels: Labels,
     /// Other fields, such as `Templating`.

@@ -248,7 +248,6 @@ pub struct Service {
     pub trial: ServiceVersionHealth,
     /// The current run of a job; absent for other services.
     pub job: Option<JobRun>,
-    /// The service's autoscaling policy, if it has one.
     pub autoscale: Option<Autoscale>,
     /// The number of replicas that was last chosen for the service automatically: by the autoscaler or, for a canary,
     /// from the replica count of its primary service.

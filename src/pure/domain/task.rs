@@ -46,12 +46,10 @@ pub const LABEL_SECRET_VARIABLES: &str = super::labels::SECRET_VARIABLES;
 /// The directory below a node's run directory in which each task has one for its secrets, configs and `resolv.conf`.
 pub const TASK_FILES_DIRECTORY: &str = "tasks";
 
-/// Formats the names of variables as a value of [`LABEL_SECRET_VARIABLES`].
 pub fn format_secret_variables(names: &[&str]) -> String {
     names.join(" ")
 }
 
-/// The names of variables in a value of [`LABEL_SECRET_VARIABLES`].
 pub fn parse_secret_variables(text: &str) -> impl Iterator<Item = &str> {
     text.split(' ')
 }
@@ -369,7 +367,6 @@ impl TaskState {
             .map_or(0, |index| u32::try_from(index).unwrap_or_default())
     }
 
-    /// The state with a number; `None` if no state has the number.
     pub fn from_number(number: u32) -> Option<Self> {
         usize::try_from(number).ok().and_then(|index| Self::ALL.get(index).copied())
     }
@@ -430,7 +427,6 @@ pub struct ContainerStatus {
     pub id: String,
     /// Process id on the host; 0 while the container does not run.
     pub pid: i64,
-    /// Exit code, once the container has ended.
     pub exit_code: Option<i64>,
     /// Whether the kernel killed the container for lack of memory.
     pub oom_killed: bool,

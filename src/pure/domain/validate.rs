@@ -40,7 +40,6 @@ pub const MEMORY_MIN: i64 = 4 * 1024 * 1024;
 /// The engine's own networks that a service may name.
 pub const ENGINE_NETWORKS: [&str; 2] = ["host", "none"];
 
-/// A validation error: an invalid field of a request, with the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {field}: {reason}")]
 pub struct InvalidField {

@@ -45,7 +45,6 @@ pub const MAX_VOLUMES: usize = 1_000;
 #[deprecated(note = "use `MAX_VOLUMES`")]
 pub const VOLUMES_MAX: usize = MAX_VOLUMES;
 
-/// A volume of a node, as the node reports it.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ReportedVolume {
@@ -87,7 +86,6 @@ impl ReportedVolume {
     }
 }
 
-/// The status of a volume's scheduled backups.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct BackupState {

@@ -109,11 +109,9 @@ names! {
     CertificateExpiring = "certificate-expiring", Critical, 0;
     /// This manager is not healthy enough to be the Raft leader, for example because of its disk or load.
     LeaderUnfit = "manager-unfit", Warning, 0;
-    /// A manager does not respond.
     ManagerUnreachable = "manager-unreachable", Warning, 0;
     /// A node has the role of a manager, but no vote. The delay lets a new manager receive the log.
     ManagerWithoutVote = "manager-without-vote", Warning, 30;
-    /// A node does not respond.
     NodeDown = "node-down", Warning, 0;
     /// A service cannot start because the node with its data is drained or paused.
     DataDrained = "data-drained", Warning, 0;

@@ -55,7 +55,6 @@ pub struct DataDiskFreeSpace {
     pub free: u64,
 }
 
-/// The period in which a certificate is valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CertificateValidity {
     /// The time from which the certificate is valid.
@@ -102,7 +101,6 @@ pub struct LocalNodeStatus {
     /// Why the node's reverse proxy serves no requests although there are routes.
     pub proxy_error: Option<String>,
     pub is_engine_in_swarm_mode: bool,
-    /// Free space for a manager's Raft log.
     pub log_disk: Option<RaftLogDiskSpace>,
     /// Free space for containers and volumes, once it is measured.
     pub data_disk: Option<DataDiskFreeSpace>,

@@ -133,7 +133,6 @@ fn of_incident(state: &State, incident: &Incident) -> NotificationItem {
     }
 }
 
-/// Returns the message that tests an alert's address.
 pub fn test_notification(state: &State, alert: &Alert, now: Timestamp) -> Notification {
     let item = NotificationItem {
         identity: format!("{}\0test", alert.name),

@@ -9,13 +9,11 @@ use super::alarm::{Alarm, AlarmName};
 /// An alarm that has been raised, with the time at which its condition began.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaisedAlarm {
-    /// The alarm with its current message.
     pub alarm: Alarm,
     /// The time at which this node first saw the alarm's condition.
     pub since: Timestamp,
 }
 
-/// A change of the raised alarms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AlarmTransition {
     Raised(RaisedAlarm),
@@ -28,7 +26,6 @@ pub struct AlarmTracker {
     known: BTreeMap<(AlarmName, String), (RaisedAlarm, AlarmRaisedState)>,
 }
 
-/// Whether the alarm was reported as raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AlarmRaisedState {
     Yes,

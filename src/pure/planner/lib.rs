@@ -84,7 +84,6 @@ pub struct LeaderObservations {
     pub raft: RaftMembers,
     /// The cluster's timeouts and intervals.
     pub timing: Timing,
-    /// The load of the services with autoscaling.
     pub loads: BTreeMap<ServiceId, ServiceResourceLoad>,
     /// The measured resource usage of each node's host, where available.
     pub hosts: BTreeMap<NodeId, Usage>,
@@ -104,7 +103,6 @@ pub enum TermStart {
     Cold,
 }
 
-/// The load of all tasks of a service together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct ServiceResourceLoad {
     pub load: ServiceUsage,

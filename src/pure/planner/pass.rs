@@ -196,7 +196,6 @@ impl<'a> PlanningPass<'a> {
         self.view.cluster.as_ref().map(|cluster| cluster.default_network)
     }
 
-    /// Whether there is no network besides the default one.
     pub(super) fn has_one_network(&self) -> bool {
         self.view.networks.len() <= 1
     }

@@ -94,7 +94,6 @@ pub(super) struct TaskSummary {
     is_live: bool,
 }
 
-/// Whether a task has a node, or is pinned to one by its slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TaskNodeBinding {
     /// The task is not assigned to a node yet, and belongs to a numbered replica.

@@ -91,7 +91,6 @@ struct CommandWriter<'a> {
     state: &'a mut State,
     revision: Revision,
     events: Vec<Event>,
-    /// Whether the command contains only audit records.
     is_audit_only: bool,
 }
 

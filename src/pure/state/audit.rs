@@ -17,7 +17,6 @@ const RETAINED_RECORDS: u64 = 1_000;
 const MAX_WRITE_DELAY: Duration = Duration::from_secs(3);
 
 impl State {
-    /// The newest record of the audit log.
     pub fn last_record(&self) -> Option<&Arc<AuditRecord>> {
         // Audit records are numbered consecutively, so the last number follows from the first.
         let first = self.audit.values().next()?.number;

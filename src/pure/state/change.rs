@@ -26,16 +26,13 @@ pub struct Command {
     pub proposed_at: Timestamp,
     /// The id of the client's request, by which logs and traces recognise a retry.
     pub request: Option<RequestId>,
-    /// The changes, applied in this order.
     pub changes: Vec<Change>,
 }
 
-/// One change to the replicated state, with its precondition.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     /// Creates or replaces an object. `meta` of the object is ignored: `apply` sets it.
     Put {
-        /// The cluster state object to create or replace.
         object: Object,
         /// The condition that the stored object must meet for the write to be applied.
         expect: Precondition,
@@ -90,7 +87,6 @@ pub enum Change {
     },
 }
 
-/// Any object that is stored in the replicated state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Object {
     /// The cluster object, which holds the cluster-wide settings.
@@ -109,9 +105,7 @@ pub enum Object {
     /// A volume claim, which records the node that holds a service's volume.
     Claim(Arc<VolumeClaim>),
     ClusterImage(Arc<ClusterImage>),
-    /// A volume of a CSI plugin.
     ClusterVolume(Arc<ClusterVolume>),
-    /// A stack with the history of its deployments.
     Stack(Arc<Stack>),
     /// An immutable part of the history of a stack.
     StackContent(Arc<StackContent>),

@@ -102,13 +102,10 @@ pub struct State {
     /// The newest records of the audit log, by number, without gaps.
     pub audit: Table<u64, AuditRecord>,
     manager_nodes: Table<NodeId, Node>,
-    /// An index of the nodes that are down.
     unreachable_nodes: Table<NodeId, ()>,
     /// An index of the services by name. Names are in lower case here and in the other name indexes.
     pub service_names: Table<String, ServiceId>,
-    /// An index of the secrets by name.
     pub secret_names: Table<String, SecretId>,
-    /// An index of the configs by name.
     pub config_names: Table<String, ConfigId>,
     /// An index of the networks by name, without those that are being removed.
     pub network_names: Table<String, NetworkId>,
@@ -119,9 +116,7 @@ pub struct State {
     one_off_versions: Table<(ServiceId, VersionNumber), SpecVersion>,
     spec_features: spec_index::SpecFeatureIndex,
     port_holders: network::ports::PortHolderIndex,
-    /// An index of the tasks by service.
     pub tasks_by_service: Table<(ServiceId, TaskId), Task>,
-    /// An index of the tasks by node.
     pub tasks_by_node: Table<(NodeId, TaskId), Task>,
     /// An index of the volume claims (records of which node holds a replica's volume) by replica and by volume.
     pub claim_table: volumes::VolumeClaimTable,

@@ -37,7 +37,6 @@ impl ObjectKey {
         }
     }
 
-    /// The id of the object as text, for messages to users.
     pub fn id_text(&self) -> String {
         match self {
             Self::Cluster => "default".to_owned(),

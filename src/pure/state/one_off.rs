@@ -29,7 +29,6 @@ fn may_start_exclusive_replica(service: &Service, spec: &ServiceSpec, slot: Slot
     spec.is_once() && !service.removing && has_replicas && !service.is_stopped(slot)
 }
 
-/// Returns the error for any change of a one-off task.
 pub fn one_off_change_refusal(name: &str) -> String {
     format!("{name} is a one-off task and cannot be changed: `swarm service rm {name}` ends it")
 }

@@ -36,7 +36,6 @@ impl State {
         }
     }
 
-    /// Returns the command that removes a lost node.
     pub fn node_removal_command(&self, node: &Node) -> String {
         removal_command(node, &self.node_reference(node))
     }

@@ -27,7 +27,6 @@ impl State {
         self.stacks.get(&Stack::id_of(name))
     }
 
-    /// Returns the stored files of a deployment.
     pub fn deploy_files(&self, stack: StackId, id: StackContentId) -> Option<&[DeployFile]> {
         match &self.stack_contents.get(&(stack, id))?.body {
             StackContentBody::Files(files) => Some(files),

@@ -10,8 +10,7 @@ mod eval;
 mod functions;
 
 pub use budget::RenderBudget;
-pub use eval::ELSE;
-pub use eval::{MissingFieldBehavior, OMITTED};
+pub use eval::{ELSE, MissingFieldBehavior, OMITTED};
 pub use functions::capital;
 
 #[derive(Clone, Debug, PartialEq)]
@@ -50,7 +49,6 @@ enum TemplateOperand {
     Group(TemplatePipeline, Vec<String>),
 }
 
-/// A template that cannot be parsed or evaluated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("template parsing error: {reason}")]
 pub struct TemplateError {
@@ -58,7 +56,6 @@ pub struct TemplateError {
     pub reason: String,
 }
 
-/// What is wrong with a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TemplateErrorKind {
     /// An action, a parenthesis or a raw string does not end.

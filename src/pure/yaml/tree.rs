@@ -49,7 +49,6 @@ pub enum YamlValue<A> {
 /// The entries of a YAML mapping, by key.
 pub type Map<A> = BTreeMap<String, MappingEntry<A>>;
 
-/// An entry of a YAML mapping: the position of its key, and its value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MappingEntry<A> {
     pub key: SourcePosition,

@@ -6,7 +6,6 @@ use ring::signature::{
 };
 use swarm_domain::access::SignatureKey;
 
-/// Whether a signature of a message is valid for a public key.
 pub fn verify_signature(key: &SignatureKey, message: &[u8], signature: &[u8]) -> bool {
     let checked = match key {
         SignatureKey::Rs256 { n, e } => {

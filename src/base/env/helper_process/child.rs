@@ -46,7 +46,6 @@ impl HelperChild {
         }
     }
 
-    /// See [`HelperProcess::kill_when_hung`].
     pub fn kill_when_hung(&self) -> impl Future<Output = io::Error> + Send + use<> {
         let (process, clock) = (self.process(), Arc::clone(&self.clock));
         async move {

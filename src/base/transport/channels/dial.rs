@@ -227,7 +227,6 @@ fn describe_connect_error(error: &io::Error) -> String {
     }
 }
 
-/// A connection that reports its end to the [`Dialer`].
 #[derive(Debug)]
 pub(crate) struct CloseReportingConnection {
     tls: TlsStream<TcpStream>,

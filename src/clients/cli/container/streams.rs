@@ -12,7 +12,6 @@ use super::{RemoteExitStatus, terminal};
 use crate::command_context::{CommandContext, OutputStreams};
 use crate::os;
 
-/// The size of the copy buffers, in bytes.
 pub(super) const BUFFER_BYTES: usize = 32 << 10;
 /// The stream ID of standard error in Docker's multiplexed frames.
 const STDERR_STREAM: u8 = 2;

@@ -10,7 +10,6 @@ use swarm_domain::task::PauseReason;
 
 use crate::command_context::CommandContext;
 
-/// The container that a command operates on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TargetContainer {
     /// The name or ID that identifies the target container in API requests. If the user has named a service, it contains

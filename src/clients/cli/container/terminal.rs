@@ -30,7 +30,6 @@ pub(super) fn require_terminal(remedy: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the size of the user's terminal, if there is one.
 pub(super) fn size() -> Option<TerminalSize> {
     let (width, height) = terminal_size::terminal_size()?;
     Some(TerminalSize { height: height.0, width: width.0 })

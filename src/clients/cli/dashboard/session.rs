@@ -23,7 +23,6 @@ pub(super) struct DashboardSession {
     page_secret: String,
 }
 
-/// What to do with a browser's request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RequestDecision {
     Forward,

@@ -23,7 +23,6 @@ use crate::command_context::CommandContext;
 pub(super) enum CanaryAction {
     /// Sends the given percentage of clients to the canary, which runs the service's new version.
     Share(u32),
-    /// Promotes the canary's version to the service, and removes the canary.
     Promote,
     /// Removes the canary, so that all clients get the old version.
     Abort,

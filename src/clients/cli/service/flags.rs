@@ -9,8 +9,7 @@ use swarm_domain::service::policy::{
 };
 use swarm_domain::service::{EndpointMode, LogDriver, Mode, TaskTemplate};
 use swarm_domain::{Nanos, ServiceSpec};
-use swarm_values::UsageError;
-use swarm_values::{env, number};
+use swarm_values::{UsageError, env, number};
 
 use super::once::ExclusiveReplicaFlag;
 use super::probes::ProbeFlags;

@@ -39,7 +39,6 @@ impl PrettyInspectBuilder {
     }
 }
 
-/// Formats a service in the `--pretty` layout.
 pub(super) fn service(service: &reply::ApiService, now: Timestamp) -> String {
     let spec = &service.spec;
     let mut page = PrettyInspectBuilder::default();

@@ -22,7 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of lines from the end of the daemon's log that are included in the error message if the daemon fails to
 /// start.
 const LOG_TAIL_LINES: usize = 8;
-/// The paths at which a systemd unit may be installed.
 const SYSTEMD_UNIT_PATHS: [&str; 4] = [
     "/etc/systemd/system/swarm.service",
     "/usr/local/lib/systemd/system/swarm.service",

@@ -49,7 +49,6 @@ impl OutputRow {
 }
 
 impl TableLayout {
-    /// Checks the syntax of a value of `--format`.
     pub(super) fn check_format(&self, format: Option<&str>) -> anyhow::Result<()> {
         self.parse(format.unwrap_or("table")).map(drop)
     }

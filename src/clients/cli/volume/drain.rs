@@ -12,7 +12,6 @@ use crate::command_context::CommandContext;
 use crate::node::drain::budget::{DisruptionBudgetWaitDeadline, until_stop_is_allowed};
 use crate::os::{self, StdoutKind};
 
-/// Returns the volumes that pin services to a node.
 async fn pinning_volumes(ctx: &CommandContext, node: &str) -> anyhow::Result<Vec<ApiVolume>> {
     let node = ctx.client.inspect_node(node).await?;
     let filters = FilterArgs::default().with("node", &node.id);

@@ -27,7 +27,6 @@ pub(super) async fn copy_output(
     }
 }
 
-/// Writes the output that a progress message has, if any.
 pub(super) fn write_output(
     out: &mut OutputStreams,
     step: &VolumeProgressEvent,

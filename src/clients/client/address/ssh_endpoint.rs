@@ -12,7 +12,6 @@ use crate::address::SshTarget;
 
 /// The bytes with which the daemon's first response begins.
 const RESPONSE_START: &[u8] = b"HTTP/1.";
-/// The timeout for connecting to a host, in seconds.
 const CONNECT_TIMEOUT_SECONDS: u32 = 30;
 /// The timeout for connecting to one of several managers, in seconds.
 const FAILOVER_TIMEOUT_SECONDS: u32 = 5;
@@ -57,7 +56,6 @@ impl SshEndpoint {
         self.invocation.is_none()
     }
 
-    /// Returns the invocation of `ssh` for one of the hosts.
     pub fn invocation(&self, target: &SshTarget) -> SshInvocation {
         if let Some(invocation) = &self.invocation {
             return SshInvocation::clone(invocation);

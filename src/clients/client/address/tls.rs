@@ -69,7 +69,6 @@ impl fmt::Display for ManagerAddress {
 /// them.
 #[derive(Debug, Default)]
 struct ManagerFailoverState {
-    /// The index of the manager that is tried first.
     first: usize,
     /// Whether the manager that is tried first has accepted a connection. If so, the other managers are tried only after
     /// it has failed.

@@ -77,7 +77,6 @@ pub struct ApiContainerState {
     pub paused: bool,
 }
 
-/// The settings of a container's standard streams.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiContainerStreams {
@@ -116,7 +115,6 @@ pub enum RemoteTerminal<'a> {
 pub enum CopiedFileOwner {
     /// Files copied into the container keep the user and group IDs that the tar archive records.
     AsInArchive,
-    /// Files copied into the container are owned by the user that the container runs as.
     ContainerUser,
 }
 

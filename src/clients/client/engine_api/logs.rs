@@ -2,7 +2,6 @@
 
 use crate::{ApiPath, Client, ResponseStream};
 
-/// The kind of object whose logs are read.
 #[derive(Clone, Copy, Debug)]
 pub enum LogSourceKind {
     Service,

@@ -17,7 +17,6 @@ use crate::{ApiPath, Client, reply};
 pub enum ReplicasAfterAutoscaling {
     /// After autoscaling is disabled, the service keeps the replica count that the autoscaler set last.
     Current,
-    /// After autoscaling is disabled, the service returns to the replica count in its spec.
     FromSpec,
 }
 

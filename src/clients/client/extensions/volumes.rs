@@ -73,7 +73,6 @@ pub struct RestoreSource<'a> {
     pub passphrase: Option<&'a [u8]>,
 }
 
-/// Where a restore writes the backup.
 #[derive(Clone, Copy, Debug)]
 pub enum RestoreTarget<'a> {
     /// The backup replaces the volume's files. A dump is loaded by its preset or the volume's labels, with these options.
@@ -89,7 +88,6 @@ pub enum RestoreTarget<'a> {
 pub struct VolumeProgressStream(ResponseStream);
 
 impl VolumeProgressStream {
-    /// Returns the next progress event of the volume operation, or `None` at the end of the stream.
     pub async fn next(&mut self) -> anyhow::Result<Option<VolumeProgressEvent>> {
         self.0.next_object().await
     }

@@ -65,7 +65,6 @@ struct SlotKey<'a> {
     node: &'a str,
 }
 
-/// Computes the progress of a service of any mode.
 pub(crate) fn service_progress(
     service: &reply::ApiService,
     tasks: &[reply::ApiTask],

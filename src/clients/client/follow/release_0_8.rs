@@ -32,7 +32,6 @@ const ROUTE_START_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_EARLY_EXITS: usize = 3;
 const ROLLBACK_COMPLETED_PREFIX: &str = "rollback completed: ";
 
-/// The cause of a failure, and its message.
 type Failure = (VerdictCause, String);
 
 impl ObservedServiceState {

@@ -154,7 +154,6 @@ impl ObservedServiceState {
     }
 }
 
-/// Fetches the current state of a service and its tasks.
 pub(crate) async fn fetch_snapshot(
     client: &Client,
     id: &str,

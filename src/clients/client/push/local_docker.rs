@@ -51,7 +51,6 @@ struct DockerVersions {
     server: Option<DockerVersion>,
 }
 
-/// The version of Docker's client, of an engine, or of one of an engine's components.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct DockerVersion {

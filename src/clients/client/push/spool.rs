@@ -22,7 +22,6 @@ pub(super) struct SpoolFile {
     length: u64,
 }
 
-/// A blob in a temporary file.
 #[derive(Clone, Debug)]
 pub(super) struct SpooledBlob {
     pub(super) descriptor: BlobDescriptor,

@@ -116,7 +116,6 @@ impl<'a> BlobUploader<'a> {
         }
     }
 
-    /// Returns the number of bytes of blobs that have been sent.
     pub(super) fn sent_bytes(&self) -> u64 {
         self.progress.lock().sent_bytes
     }

@@ -43,7 +43,6 @@ pub struct DeployOptions {
     pub timeout: Option<Duration>,
 }
 
-/// A stack together with the plan that deploys it.
 #[derive(Debug)]
 pub struct PlannedDeploy {
     pub(super) stack: Stack,

@@ -102,7 +102,6 @@ pub(super) fn find<'a>(
 }
 
 impl PlanStep {
-    /// Whether the step creates a secret with a random value.
     pub(super) fn generates_secret(&self) -> bool {
         matches!(&self.wanted, DesiredStackObject::Body(body) if body["Generate"] == true)
     }

@@ -36,7 +36,6 @@ pub struct StackFiles {
     pub variables: BTreeMap<String, String>,
 }
 
-/// The files of a stack after merges and interpolation.
 #[derive(Debug)]
 pub struct MergedStackFiles {
     pub yaml: String,
@@ -253,7 +252,6 @@ pub(super) fn check_name(name: &str) -> anyhow::Result<()> {
     Ok(swarm_domain::stack::Stack::check_name(name).map_err(UsageError)?)
 }
 
-/// Reads the variables of a file with the syntax of `.env`.
 pub fn read_env_file(path: &Path) -> anyhow::Result<StoredVariables> {
     with_outside(&BTreeMap::new(), &FileCache::default(), |outside| {
         let log = Diagnostics::default();

@@ -53,7 +53,6 @@ struct EventWriter<'a> {
 #[derive(Default)]
 struct PlanNotes(Vec<StackFileMessage>);
 
-/// A change of a stack that can be applied.
 enum PlannedStackChange {
     Deploy(Box<PlannedDeploy>),
     Rollback(Box<PlannedDeploy>),

@@ -84,7 +84,6 @@ impl StackPlan {
         self.steps.iter().filter(|step| step.action != PlanAction::Keep)
     }
 
-    /// Returns the names of the services that the plan creates or changes.
     pub(super) fn changed_services(&self) -> BTreeSet<String> {
         let steps = self.changing_steps().filter(|it| it.action != PlanAction::Remove);
         steps.filter(|it| it.kind == ObjectKind::Service).map(|it| it.name.clone()).collect()

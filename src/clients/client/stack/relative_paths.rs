@@ -58,7 +58,6 @@ impl RelativePathOptions {
     }
 }
 
-/// What a deployment does with a stack's relative paths.
 #[derive(Debug)]
 enum RelativePathsPlan {
     /// The bind mounts stay as they are.
@@ -66,7 +65,6 @@ enum RelativePathsPlan {
     Upload(Vec<PreparedPath>),
 }
 
-/// What a stack's relative paths have become.
 #[derive(Debug, Default)]
 pub(super) struct ResolvedPaths {
     pub(super) outcomes: Vec<RelativePathOutcome>,

@@ -58,7 +58,6 @@ pub async fn remove_stack(
     Ok(is_there.then_some(failures))
 }
 
-/// Returns the steps that the removal of a stack takes.
 pub(super) async fn plan_removal(client: &Client, stack: &str) -> anyhow::Result<StackPlan> {
     let services = names(&list_with_canaries(client, stack).await?).into_iter();
     let others =
@@ -214,7 +213,6 @@ async fn remove(
     Ok(())
 }
 
-/// Returns the ID and name of an object of any kind.
 fn id_and_name(object: &Value) -> Option<(&str, &str)> {
     let id = object.get("ID").or_else(|| object.get("Id"))?.as_str()?;
     let name = object.pointer("/Spec/Name").or_else(|| object.get("Name"))?.as_str()?;

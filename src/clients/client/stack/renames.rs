@@ -5,10 +5,9 @@ use anyhow::ensure;
 use swarm_domain::ServiceSpec;
 use swarm_domain::container::{Mount, MountKind};
 use swarm_domain::task::Slot;
-use swarm_domain::volume::LABEL_DATA;
 use swarm_domain::volume::mount::VolumeAffinity;
 use swarm_domain::volume::rename::{FormerVolume, new_volume_warning};
-use swarm_domain::volume::volume_name;
+use swarm_domain::volume::{LABEL_DATA, volume_name};
 
 use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan};
 use crate::reply::ApiService;

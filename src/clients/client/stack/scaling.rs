@@ -9,9 +9,8 @@ use swarm_domain::stack::labels::{LABEL_AUTOSCALE, LABEL_PREVIOUS_AUTOSCALE};
 use swarm_manifest::StackService;
 
 use super::rollback::deploy_number;
-use crate::Client;
 use crate::extensions::services::ReplicasAfterAutoscaling;
-use crate::reply;
+use crate::{Client, reply};
 
 /// A change of a service's autoscaling policy. `None` stands for no policy.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -50,7 +50,6 @@ impl TerminationListener {
     }
 }
 
-/// A listener for changes to the size of the console's window.
 #[derive(Debug)]
 pub struct ResizeListener(Option<(Width, Height)>);
 

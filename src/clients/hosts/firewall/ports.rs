@@ -2,7 +2,6 @@
 
 use std::ops::RangeInclusive;
 
-/// A port, with `tcp` or `udp`.
 pub(super) type ProtocolPort = (u16, &'static str);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

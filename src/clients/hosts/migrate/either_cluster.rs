@@ -72,7 +72,6 @@ pub(super) struct TaskCensus {
     /// A message for each service that lacks tasks, by its name.
     pub(super) missing: BTreeMap<String, String>,
     pub(super) running: BTreeSet<String>,
-    /// The number of tasks that have completed, by service.
     pub(super) completed: CompletedTasks,
     /// A message for each failed task of a service that ran before, by the task's ID.
     pub(super) failed: BTreeMap<String, String>,

@@ -42,7 +42,6 @@ pub(super) struct HostState {
     pub(super) early_units: Vec<String>,
 }
 
-/// A running or stopped container.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Container {
@@ -119,7 +118,6 @@ impl HostState {
         Ok(state.with_surroundings(FactLines(&lines)))
     }
 
-    /// Reads only the containers.
     pub(super) async fn read_containers(
         node: &RecordedNode,
         host: &SurveyedHost,

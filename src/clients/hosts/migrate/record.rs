@@ -67,7 +67,6 @@ pub(super) struct MigrationRecord {
     pub(super) needs_volume_drain: bool,
 }
 
-/// A node of Docker Swarm.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct RecordedNode {
     pub(super) id: String,
@@ -121,7 +120,6 @@ impl MigrationRecord {
         self.cluster_id.is_some()
     }
 
-    /// Reads a host's record; `None` if it has none.
     pub(super) async fn read(host: &SurveyedHost) -> anyhow::Result<Option<Self>> {
         let text = host.session.call(&["read_migration"]).await?;
         let record = Some(text)

@@ -30,7 +30,6 @@ pub(super) fn read(service: &YamlMappingReader<'_>, task: &mut TaskTemplate) {
     }
 }
 
-/// Reads `devices` of a service's reservations.
 pub(super) fn reservations(fields: &YamlMappingReader<'_>) -> Vec<DeviceRequest> {
     fields.items("devices").iter().flat_map(|item| read_request(item, None)).collect()
 }

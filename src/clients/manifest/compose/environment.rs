@@ -24,7 +24,6 @@ type Environment = BTreeMap<String, Option<String>>;
 /// The values from a service's env files by name, each with its source, unless its line only names a variable.
 type FileVariables = BTreeMap<String, (String, Option<VariableSource>)>;
 
-/// An item of a service's `env_file`.
 struct EnvFile {
     path: String,
     is_required: bool,

@@ -24,7 +24,6 @@ pub struct StackSecretOrConfig {
     pub labels: Labels,
     /// The content of the secret or config.
     pub data: Vec<u8>,
-    /// The template driver that expands templates in the content of the secret or config.
     pub template_driver: Option<String>,
 }
 
@@ -187,7 +186,6 @@ fn external(fields: &YamlMappingReader<'_>) -> Option<Option<String>> {
     fields.flag("external")?.then_some(None)
 }
 
-/// Adds the stack's namespace label to `labels`.
 pub(super) fn with_stack_label(mut labels: Labels, stack: &str) -> Labels {
     labels.insert(NAMESPACE.to_owned(), stack.to_owned());
     labels
@@ -252,7 +250,6 @@ fn network(fields: &YamlMappingReader<'_>, stack: &str) -> Value {
     body
 }
 
-/// The options with which the engine creates a volume.
 fn volume(fields: &YamlMappingReader<'_>, stack: &str) -> Value {
     let mut options = json!({"Labels": with_stack_label(fields.pairs("labels"), stack)});
     let driver = fields.text("driver").filter(|driver| !driver.is_empty());

@@ -245,7 +245,6 @@ impl<'a> ProjectInputs<'a> {
         self.variables.used.borrow_mut().entry(source).or_default().insert(name.to_owned());
     }
 
-    /// Returns the variables that interpolation and the conversion have used.
     pub(super) fn take_used_variables(self, log: &Diagnostics) -> VariablesBySource {
         for used in log.variable_uses().iter().filter(|it| it.name != "PWD") {
             self.record(&used.name, self.scope_at(used.position).source(&used.name, self.outside));

@@ -124,7 +124,6 @@ fn resources(of: &ResourceRequirements) -> Value {
     })
 }
 
-/// Returns the value of `x-autoscale`.
 pub(super) fn autoscale(policy: &Autoscale) -> Value {
     json!({
         "min": policy.min, "max": policy.max, "cpu": policy.cpu, "memory": policy.memory, "requests": policy.requests,

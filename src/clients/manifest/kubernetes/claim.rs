@@ -15,7 +15,6 @@ use crate::diagnostics::SourcePosition;
 use crate::fields::YamlMappingReader;
 use crate::unconverted::kubernetes as unconverted;
 
-/// A PersistentVolume in the manifests that is not yet bound to a PersistentVolumeClaim.
 struct UnboundPersistentVolume {
     name: String,
     position: SourcePosition,

@@ -28,7 +28,6 @@ pub(super) struct ConvertedContainer {
     pub(super) resources: Option<ResourceRequirements>,
     /// The service labels that configure the container's probes and hooks.
     pub(super) labels: Labels,
-    /// The container's named ports.
     pub(super) ports: BTreeMap<String, u16>,
     pub(super) host_ports: Vec<PortConfig>,
     /// Whether the container can be dropped, because it only sets kernel parameters of the host.
@@ -193,7 +192,6 @@ fn read_ports(fields: &YamlMappingReader<'_>) -> (BTreeMap<String, u16>, Vec<Por
     (named, open)
 }
 
-/// Reads the `protocol` field of a Kubernetes port.
 pub(super) fn protocol(port: &YamlMappingReader<'_>) -> Protocol {
     let protocol = port.parsed("protocol", |text| match text.to_ascii_uppercase().as_str() {
         "TCP" => Ok(Protocol::Tcp),

@@ -31,7 +31,6 @@ enum EnvValueSegment {
     },
 }
 
-/// The environment variables of a container, by name.
 #[derive(Debug)]
 pub(super) struct EnvVariablesByName(BTreeMap<String, Vec<EnvValueSegment>>, ByteBudget);
 
@@ -367,7 +366,6 @@ fn note_missing(
     }
 }
 
-/// Resolves a downward API `fieldPath`.
 fn downward_api_value(path: &str, pod: &PodContext<'_>) -> Option<EnvValueSegment> {
     let member = |labels: &Labels, name: &str| {
         let key = path.strip_prefix(name)?.strip_prefix("['")?.strip_suffix("']")?;

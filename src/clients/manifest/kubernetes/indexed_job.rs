@@ -7,7 +7,6 @@ use crate::fields::YamlMappingReader;
 
 /// The key of the annotation and of the label with a pod's completion index.
 const INDEX_KEY: &str = "batch.kubernetes.io/job-completion-index";
-/// The environment variable with a pod's completion index.
 pub(super) const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 /// The template that a task's node expands to the completion index.
 pub(super) const INDEX_TEMPLATE: &str = "{{.Task.Ordinal}}";

@@ -18,7 +18,6 @@ use crate::tree::{YamlNode, YamlValue};
 use crate::unconverted::kubernetes as unconverted;
 use crate::{NAMESPACE, StackSecretOrConfig};
 
-/// The namespace of objects that do not specify one.
 pub(super) const DEFAULT_NAMESPACE: &str = "default";
 /// The wildcard for all keys of a secret that is not in the manifests.
 pub(super) const ALL_KEYS: &str = "*";
@@ -28,7 +27,6 @@ const MAX_NAME_LENGTH: usize = 58;
 
 /// The top-level key that `sops` adds to files in which it encrypts values.
 const SOPS_KEY: &str = "sops";
-/// The prefix of values that `sops` has encrypted.
 const SOPS_VALUE_PREFIX: &str = "ENC[";
 
 /// A Kubernetes object, such as a Deployment.
@@ -55,7 +53,6 @@ pub(super) struct Metadata {
     pub(super) annotations: Labels,
 }
 
-/// Reads the `metadata` field.
 pub(super) fn metadata(fields: &YamlMappingReader<'_>) -> Metadata {
     let Some(inner) = fields.nested("metadata") else {
         let (labels, annotations) = (Labels::new(), Labels::new());
@@ -361,7 +358,6 @@ impl<'a> ObjectStore<'a> {
     }
 }
 
-/// Converts a name to a valid secret or config name.
 fn secret_or_config_name(name: &str) -> String {
     let fits = name.len() <= MAX_NAME_LENGTH && name.ends_with(|c: char| c.is_ascii_alphanumeric());
     if fits { name.to_owned() } else { with_hash_suffix(name, name) }

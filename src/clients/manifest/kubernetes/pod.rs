@@ -74,7 +74,6 @@ pub(super) struct Pod {
     pub(super) configs: Vec<SecretOrConfigRef>,
     /// Service labels that are derived from the pod, such as those for probes.
     pub(super) service_labels: Labels,
-    /// The named ports of all containers.
     pub(super) ports: BTreeMap<String, u16>,
     /// The ports that the pod publishes on its host (`hostPort`).
     pub(super) host_ports: Vec<swarm_domain::service::PortConfig>,
@@ -82,14 +81,12 @@ pub(super) struct Pod {
     pub(super) has_claim: bool,
     /// The credentials in `imagePullSecrets` for the registry of the main container's image.
     pub(super) registry_auth: Option<RegistryAuth>,
-    /// The name of the pod's Kubernetes service account.
     pub(super) service_account: String,
     pub(super) restart: Option<String>,
     pub(super) deadline: Option<u64>,
 }
 
 impl PodContext<'_> {
-    /// Returns the message for a ConfigMap that is not in the manifests.
     pub(super) fn missing_config_map(&self, name: &str) -> String {
         format!(
             "{} needs the ConfigMap {name}, which is not in these files, so its values come from \

@@ -89,7 +89,6 @@ pub(super) fn http_handler(
     Some(ProbeHandlerSpec::Http { tls, port, path })
 }
 
-/// The headers of `httpGet`.
 pub(super) fn headers(http: &YamlMappingReader<'_>) -> Vec<(String, String)> {
     let mut headers = Vec::new();
     for item in http.list("httpHeaders") {

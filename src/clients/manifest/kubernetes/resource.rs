@@ -84,7 +84,6 @@ fn devices(resources: &YamlMappingReader<'_>) -> Vec<DeviceRequest> {
     found.into_values().flatten().collect()
 }
 
-/// The value of a `resourceFieldRef`.
 pub(super) enum ResourceFieldValue {
     /// The `resourceFieldRef` resolves to a fixed amount from the manifest, in units of the reference's `divisor`.
     Number(i64),

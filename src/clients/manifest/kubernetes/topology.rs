@@ -67,7 +67,6 @@ pub(super) fn read_spread_constraint(fields: &YamlMappingReader<'_>) -> Option<T
     is_required.unwrap_or(true).then_some(rule)
 }
 
-/// Reads `podAffinity` and `podAntiAffinity`.
 pub(super) fn read_pod_affinity(affinity: &YamlMappingReader<'_>) -> Vec<TopologyRule> {
     const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
     const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";

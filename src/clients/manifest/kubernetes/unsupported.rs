@@ -36,7 +36,6 @@ const OPERATOR_KINDS: [(&str, &str, &str); 6] = [
     ("MongoDBCommunity", "mongodbcommunity.mongodb.com", "MongoDB"),
 ];
 
-/// Reports an object that is unsupported or has no effect.
 pub(super) fn report(object: &KubeObject<'_>) {
     let (kind, shown) = (object.kind, object.display_name());
     let harmless = unconverted::KINDS.iter().map(|it| it.name);

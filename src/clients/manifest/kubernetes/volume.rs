@@ -21,7 +21,6 @@ use crate::unconverted::kubernetes as unconverted;
 #[derive(Clone, Debug)]
 pub(super) struct PodVolume {
     pub(super) source: PodVolumeSource,
-    /// Whether all mounts of the volume are read-only.
     pub(super) is_read_only: bool,
     /// The placement constraints for the `nodeAffinity` of the volume's PersistentVolume.
     pub(super) node_constraints: Vec<String>,
@@ -44,7 +43,6 @@ pub(super) enum PodVolumeSource {
     Nfs { name: String, options: serde_json::Value },
 }
 
-/// A file in a ConfigMap or Secret volume.
 #[derive(Clone, Debug)]
 pub(super) struct PodFile {
     path: String,
@@ -166,7 +164,6 @@ fn empty_dir(fields: &YamlMappingReader<'_>) -> PodVolumeSource {
     PodVolumeSource::Empty
 }
 
-/// Reads the `hostPath` of a pod's volume or of a PersistentVolume.
 pub(super) fn host_path(fields: &YamlMappingReader<'_>) -> PodVolumeSource {
     let path = fields.text("path").unwrap_or_default();
     let kind = fields.parsed("type", |text| {

@@ -23,7 +23,6 @@ pub(super) struct MountedVolumes {
     pub(super) configs: Vec<SecretOrConfigRef>,
 }
 
-/// One entry of a container's `volumeMounts`.
 pub(super) struct VolumeMount {
     /// The name of the pod's volume.
     pub(super) volume: String,
@@ -35,7 +34,6 @@ pub(super) struct VolumeMount {
     receives_host_mounts: bool,
 }
 
-/// Reads `volumeMounts` of a container.
 pub(super) fn mount_all(
     container: &YamlMappingReader<'_>,
     pod: &PodContext<'_>,

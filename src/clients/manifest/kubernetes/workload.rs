@@ -46,9 +46,7 @@ pub(super) struct Workload<'a> {
     pub(super) namespace: String,
     /// The labels of the workload's pods, which selectors match.
     pub(super) labels: Labels,
-    /// The named ports of the workload's containers.
     pub(super) ports: BTreeMap<String, u16>,
-    /// The name of the pods' Kubernetes service account.
     pub(super) service_account: String,
     /// The pod affinity, pod anti-affinity and topology spread rules of the workload. They are kept here until the
     /// `topology` module converts them.

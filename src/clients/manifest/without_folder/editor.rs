@@ -26,7 +26,6 @@ pub struct ComposeEditor {
     merged: Value,
 }
 
-/// One of the YAML documents of one file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct DocumentIndex {
     file: usize,

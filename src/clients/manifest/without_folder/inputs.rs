@@ -265,7 +265,6 @@ fn entries<'a>(
     node.get_mut(key).and_then(YamlNode::map_mut).into_iter().flatten()
 }
 
-/// Returns the `environment` of a service in a template.
 fn environment<'a>(template: &'a ComposeTemplate, key: &str) -> Option<&'a Map> {
     template.at(&["services", key, "environment"])?.map()
 }

@@ -27,7 +27,6 @@ use crate::protocol::json_response::SnapshotResponse as _;
 const DEFAULT_RANGE: Duration = Duration::from_secs(3_600);
 const NANO_CPUS_PER_CPU: f64 = 1e9;
 
-/// The object whose usage a series shows.
 #[derive(Clone, Copy, Debug)]
 enum SeriesSubject<'a> {
     Service(&'a Service),

@@ -143,7 +143,6 @@ impl LocalEngineClient {
         redirect.body(Body::empty()).map_err(|_| Error::no_route())
     }
 
-    /// Forwards a request over a connection to any engine.
     pub(crate) async fn forward_over(
         &self,
         engine: impl ByteStream,

@@ -93,7 +93,6 @@ async fn list(
     Ok(read.json(&entries))
 }
 
-/// Decodes the spec and the data of a secret or config.
 pub(crate) fn decode(body: &[u8]) -> Result<SecretOrConfigRequest, Error> {
     let mut value = extract::json(body, schemas::SECRET_OR_CONFIG)?;
     let data = value.as_object_mut().and_then(|members| {

@@ -9,8 +9,7 @@ use serde_json::{Value, json};
 use swarm_api_types::membership::{
     NodeImportResponse, OMIT_JOIN_TOKENS, SwarmInitBody, SwarmJoinBody,
 };
-use swarm_app::cluster::imported_ids;
-use swarm_app::cluster::{self, RotatableCredential};
+use swarm_app::cluster::{self, RotatableCredential, imported_ids};
 use swarm_domain::cluster::{ClusterSpec, DispatcherSpec, Orchestration};
 use swarm_domain::node::Availability;
 

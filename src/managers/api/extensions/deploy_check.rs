@@ -18,8 +18,9 @@ use swarm_app::networks::name_warnings::AmbiguousNameWarnings;
 use swarm_app::secrets_and_configs::{
     create_config, create_secret, update_config_labels, update_secret_labels,
 };
-use swarm_app::services::{self, CanaryAfterRollback, PullCredentials, ServiceUpdate};
-use swarm_app::services::{scaling, warnings};
+use swarm_app::services::{
+    self, CanaryAfterRollback, PullCredentials, ServiceUpdate, scaling, warnings,
+};
 use swarm_app::{App, ChangeOrigin, cluster_volumes, networks};
 use swarm_domain::ServiceSpec;
 use swarm_health::RouteConflictWarnings;

@@ -40,7 +40,6 @@ use crate::protocol::extract::{ApiRequest, QueryParams};
 const BUILD_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// The time within which an engine must list its images, or remove those of a build.
 const ENGINE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The period of the CPU quota, in microseconds.
 const CPU_PERIOD_MICROS: i64 = 100_000;
 /// The parameters of the engine's `POST /build` that the caller may set.
 const CALLER_PARAMETERS: [&str; 4] = ["dockerfile", "target", "buildargs", "labels"];

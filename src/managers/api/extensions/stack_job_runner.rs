@@ -40,7 +40,6 @@ pub enum StackJobCaller {
     NodeSocket(Arc<NodeSocketClient>),
     /// A remote caller. The credential is checked again for each request, so a revocation also stops the job.
     Remote {
-        /// The credential with which the caller has authenticated.
         credential: Arc<Credential>,
         /// The caller as the audit log names it.
         actor: AuditActor,

@@ -15,7 +15,6 @@ use super::source::{LogItem, LogStream, ServiceLogOptions};
 use crate::context::HandlerContext;
 use crate::error::Error;
 
-/// The log subscriptions of one request.
 #[derive(Default)]
 pub(crate) struct LogMerger {
     /// The finite logs of single tasks, which are merged in the order of time.

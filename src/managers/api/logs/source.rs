@@ -8,7 +8,6 @@ use swarm_domain::task::log_filter::LogFilter;
 use swarm_domain::{NodeId, TaskId, Timestamp};
 use tokio::sync::mpsc;
 
-/// The options of a request for service or task logs.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ServiceLogOptions {
     /// Whether to keep the stream open and send new output.

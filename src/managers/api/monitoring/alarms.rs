@@ -144,7 +144,6 @@ pub(crate) fn check(context: &impl AsRef<NodeAlarms>) -> AlarmCheckResult {
     AlarmCheckResult { diagnostics, view, raised, now }
 }
 
-/// Converts a raised or cleared alarm to an event.
 fn event(change: &AlarmTransition, at: Timestamp, view: Option<&View>) -> ApiEventMessage {
     let (action, RaisedAlarm { alarm, since }) = match change {
         AlarmTransition::Raised(raised) => ("raise", raised),

@@ -24,7 +24,6 @@ use crate::context::HandlerContext;
 
 /// The maximum number of services that get their own Prometheus time series. The first services in name order are chosen.
 const MAX_SERVICES: usize = 200;
-/// The node states by which the metrics count nodes.
 const NODE_STATES: [&str; 4] = ["ready", "degraded", "down", "unknown"];
 
 /// `GET /metrics`: returns this node's metrics in the Prometheus text format.

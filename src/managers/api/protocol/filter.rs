@@ -14,7 +14,6 @@ use crate::error::Error;
 pub(crate) struct FilterMap(BTreeMap<String, Vec<String>>);
 
 impl FilterMap {
-    /// Parses the `filters` query parameter of a request.
     pub(crate) fn parse(params: &QueryParams) -> Result<Self, Error> {
         let text = params.get("filters").unwrap_or_default();
         if text.trim().is_empty() {

@@ -6,7 +6,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::docker::exec_sessions::ExecStreamGuard;
 
-/// The size of the copy buffer, in bytes.
 const BUFFER_SIZE: usize = 32 << 10;
 
 /// Relays an attach or exec stream in both directions, until the container's output has ended and the client has closed

@@ -18,7 +18,6 @@ pub(crate) const NETWORK_RULE: Schema = fields! { Rule };
 pub(crate) const VOLUME: Schema = fields! { Volume, With };
 /// A request to change the availability and the labels of a node.
 pub(crate) const NODE_PATCH: Schema = fields! { Availability, AddLabels: Texts, RemoveLabels };
-/// A request to remove an image.
 pub(crate) const IMAGE_REMOVAL: Schema = fields! { Node, Image };
 pub(crate) const VOLUME_CREATION: Schema = fields! {
     Node: Text, Driver: Text, DriverOpts: Texts, Labels: Texts,
@@ -32,7 +31,6 @@ pub(crate) const CLUSTER_VOLUME_UPDATE: Schema = fields! { Spec, Availability: T
 pub(crate) const STORAGE_CLASS: Schema = fields! {
     Name: Text, Driver: Text, DriverOpts: Texts, Secrets, MountVolume,
 };
-/// A request to remove a volume.
 pub(crate) const VOLUME_REMOVAL: Schema = fields! { Volume, Force };
 /// The schema of an autoscaling policy (`Autoscale`), optionally with the name of its service.
 pub(crate) const POLICY: Schema = fields! {

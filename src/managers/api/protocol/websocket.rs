@@ -29,7 +29,6 @@ use swarm_api_types::accounts::browser::{WEBSOCKET_SUBPROTOCOL, subprotocols};
 use swarm_domain::text::base64;
 use swarm_env::{AsyncTaskScope, Clock, Instant, crypto};
 
-/// The maximum size of a message from a client, in bytes.
 const MAX_INCOMING_MESSAGE_BYTES: usize = 64 << 10;
 /// The size of each WebSocket's read buffer, in bytes.
 const READ_BUFFER_BYTES: usize = 4 << 10;

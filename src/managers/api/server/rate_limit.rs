@@ -37,7 +37,6 @@ const WEBHOOK_LIMIT: RateLimit =
     RateLimit { interval: Duration::from_secs(2), burst: 10, max_queued: 0 };
 /// The maximum number of open streams per account.
 const MAX_STREAMS: usize = 64;
-/// The routes with streaming responses.
 const STREAMING_ROUTES: &[&str] = &[
     "/events",
     "/x/v1/events",

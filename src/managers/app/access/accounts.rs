@@ -23,7 +23,6 @@ use crate::{App, ChangeOrigin, RequestStateSnapshot};
 
 /// The prefix of every API token, by which people and secret scanners recognise one.
 const TOKEN_PREFIX: &str = "swt_";
-/// The default validity period of an access key.
 const DEFAULT_KEY_TTL: Duration = Duration::from_secs(90 * 24 * 3600);
 /// How long a request waits for this manager to open the remote API port.
 const PORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,7 +67,6 @@ pub async fn remove(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Erro
     change(app, by, |access| access.remove(name)).await
 }
 
-/// The requested changes to an account.
 #[derive(Debug, Default)]
 pub struct AccountUpdate {
     pub disabled: Option<bool>,

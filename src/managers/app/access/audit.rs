@@ -272,7 +272,6 @@ impl App {
         }
     }
 
-    /// Records a denied request.
     pub fn audit_denied(&self, actor: &AuditActor, event: AuditEvent) {
         actor.mark_recorded();
         // For unauthenticated clients, one record per address is enough.

@@ -74,7 +74,6 @@ impl Caller {
         }
     }
 
-    /// Checks that the caller may deploy a service.
     pub fn authorize_deploy(&self, state: &State, service: ServiceId) -> Result<(), Error> {
         match self {
             Self::Anonymous => {

@@ -16,7 +16,6 @@ impl Caller {
         self.authorize(permission).is_ok()
     }
 
-    /// Whether the caller may see an object with these labels.
     pub fn sees(&self, labels: &Labels) -> bool {
         match self {
             Self::Anonymous => false,
@@ -25,7 +24,6 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may see a service.
     pub fn sees_service(&self, state: &State, service: ServiceId) -> bool {
         self.sees(state.labels_of_service(service))
     }
@@ -45,7 +43,6 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may see a volume.
     pub fn sees_volume(&self, state: &State, volume: &str) -> bool {
         match self {
             Self::Anonymous => false,

@@ -53,7 +53,6 @@ pub struct AdmissionReview {
     pub old_spec: Option<ServiceSpec>,
 }
 
-/// The valid response of an admission webhook.
 #[derive(Clone, Debug)]
 pub enum AdmissionVerdict {
     /// The webhook accepts the spec.

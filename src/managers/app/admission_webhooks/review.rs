@@ -19,8 +19,7 @@ use swarm_state::{Change, Object, State, changed_spec_fields};
 use super::list;
 use super::protocol::{AdmissionOperation, AdmissionReview, AdmissionVerdict, WebhookCallError};
 use super::replica_counts::{ScaledSpec, scaled_specs};
-use crate::services::StoredSpec;
-use crate::services::spec_resolution;
+use crate::services::{StoredSpec, spec_resolution};
 use crate::{App, ChangeOrigin, Error, ErrorKind, GrpcStatusCode};
 
 /// The maximum length of a webhook's message or warning, in characters. The rest is cut off.
@@ -35,7 +34,6 @@ pub(crate) struct DryRunWebhookResults {
     unresponsive: BTreeMap<String, WebhookCallError>,
 }
 
-/// The review of one request by the admission webhooks.
 #[derive(Debug)]
 pub(crate) struct SpecAdmission<'a> {
     /// The origin of the request, also if the daemon proposes the changes under its own identity.

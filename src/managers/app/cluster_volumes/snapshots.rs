@@ -2,8 +2,7 @@
 
 use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, check_name};
 use swarm_domain::cluster_volume::{ClusterVolume, SnapshotReference, VolumeSnapshot};
-use swarm_state::Change;
-use swarm_state::State;
+use swarm_state::{Change, State};
 
 use super::{find, wait_for_removal};
 use crate::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot};

@@ -13,7 +13,6 @@ use crate::{App, Caller, Error};
 
 const PREDEFINED_NETWORKS: [&str; 4] = ["default", "bridge", "host", "none"];
 
-/// An existing container, as reported by its engine.
 #[derive(Debug)]
 pub struct ExistingContainer<'a> {
     pub name: &'a str,
@@ -23,7 +22,6 @@ pub struct ExistingContainer<'a> {
 }
 
 impl ExistingContainer<'_> {
-    /// Checks that the container may join a network of the cluster.
     pub fn may_join(&self, network: &str) -> Result<(), Error> {
         self.refuse_task(&format!("--network-add {network}"))?;
         if self.networks.contains(&bridge(network).as_str()) {
@@ -34,7 +32,6 @@ impl ExistingContainer<'_> {
         Ok(())
     }
 
-    /// Checks that the container may leave a network of the cluster.
     pub fn may_leave(&self, network: &str) -> Result<(), Error> {
         self.refuse_task(&format!("--network-rm {network}"))
     }
@@ -109,7 +106,6 @@ pub async fn release(app: &App, addrs: &[Ipv4Addr]) {
     app.control.detach(addrs).await;
 }
 
-/// Whether the local engine has a network with this name.
 pub async fn exists_on_engine(app: &App, network: &str) -> bool {
     is_predefined(network) || app.engine.network_name(network).await.is_some()
 }

@@ -13,11 +13,9 @@ use swarm_domain::service::action::{ContainerEdit, ServiceAction, variable_name}
 use swarm_domain::service::image::{self, DistributionInspect};
 use swarm_domain::{Revision, ServiceSpec};
 
-use super::scaling;
-use super::{PullCredentials, ServiceBeforeUpdate, ServiceUpdate};
+use super::{PullCredentials, ServiceBeforeUpdate, ServiceUpdate, scaling};
 use crate::error::Error;
-use crate::services;
-use crate::{App, ChangeOrigin, lookup};
+use crate::{App, ChangeOrigin, lookup, services};
 
 #[derive(Clone, Debug)]
 pub struct ServiceActionRequest {

@@ -215,7 +215,6 @@ impl OneOffSession {
         }
     }
 
-    /// Waits until the task's container exists.
     pub async fn wait_until_prepared(&self) -> Result<Arc<Task>, Error> {
         for (state, timeout) in
             [(TaskState::Assigned, SCHEDULING_TIMEOUT), (TaskState::Ready, PREPARATION_TIMEOUT)]

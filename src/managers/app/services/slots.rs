@@ -11,7 +11,6 @@ use swarm_state::{Change, Object, Precondition, State};
 use crate::error::{Error, ErrorKind, GrpcStatusCode};
 use crate::{App, ChangeOrigin, RequestStateSnapshot, lookup, services};
 
-/// The service, and optionally the slot and task, that a container reference resolves to.
 #[derive(Debug)]
 pub struct ResolvedContainerReference<'a> {
     pub service: &'a Arc<Service>,
@@ -152,7 +151,6 @@ fn removal_changes(
     ])
 }
 
-/// Whether containers are to be paused or resumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseState {
     Paused,

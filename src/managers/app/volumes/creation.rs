@@ -29,7 +29,6 @@ const MAX_CONCURRENT_REQUESTS: usize = 32;
 /// How long a request waits for the nodes to report a new volume, so that the next command finds it.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Access to the volumes on the engine of any node.
 pub trait NodeVolumeCreator: Send + Sync + Debug {
     /// Creates a volume unless the engine has one of this name, and returns the settings of the engine's volume.
     fn create<'a>(

@@ -14,7 +14,11 @@ const CHANNEL_CAPACITY: usize = 64;
 #[derive(Debug)]
 pub enum ProgressEvent {
     /// A move has been validated: these volumes and services move to this node.
-    Planned { host: String, volumes: Vec<String>, services: Vec<String> },
+    Planned {
+        host: String,
+        volumes: Vec<String>,
+        services: Vec<String>,
+    },
     /// A warning for the user; the operation continues.
     Warning(String),
     /// A round of copying the volume's files to the destination node is in progress or has ended.
@@ -28,11 +32,18 @@ pub enum ProgressEvent {
     /// The volume is read for a backup or a snapshot.
     Reading,
     /// The volume's backup has been written to the given file.
-    Stored { file: String, bytes: u64, restore_test: Option<RestoreTest> },
+    Stored {
+        file: String,
+        bytes: u64,
+        restore_test: Option<RestoreTest>,
+    },
     /// This backup is read back, and a dump is restored into a throwaway server.
     Verifying(String),
     /// The backup is intact, and has passed its restore test if it got one.
-    Verified { file: String, restore_test: Option<RestoreTest> },
+    Verified {
+        file: String,
+        restore_test: Option<RestoreTest>,
+    },
     /// The volume's snapshot has been created.
     Copied,
     /// This backup was selected for the restore from a directory or an S3 prefix.
@@ -50,7 +61,6 @@ pub enum ProgressEvent {
     Restored(String),
     /// The last event of an operation that succeeded.
     Done,
-    /// The last event of an operation that failed.
     Failed(Error),
 }
 

@@ -6,10 +6,9 @@
 //! disk (barrier); (3) the durability watermark; (4) the acknowledgements.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use openraft::storage::IOFlushed;
 use serde::{Deserialize, Serialize};

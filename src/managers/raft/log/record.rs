@@ -82,7 +82,6 @@ impl From<UnreadableEntry> for io::Error {
     }
 }
 
-/// Encrypts and decrypts log entries.
 #[derive(Clone, Debug)]
 pub(crate) struct EntryCipher {
     key: EncryptionKey,

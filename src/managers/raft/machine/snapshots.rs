@@ -24,7 +24,6 @@ const MAGIC: &[u8; 8] = b"swmsnap1";
 const CHUNK_SIZE: usize = 1 << 20;
 pub(crate) const RETAINED_SNAPSHOTS: usize = 2;
 
-/// A directory of encrypted Raft snapshots.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotStore {
     dir: PathBuf,

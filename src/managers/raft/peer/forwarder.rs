@@ -19,7 +19,6 @@ pub(crate) const MAX_BATCHED_BYTES: usize = 16 << 10;
 /// How long proposals wait for the calls in flight, whose leader may hang.
 const MAX_DELAY: Duration = Duration::from_millis(3);
 
-/// A proposal that waits to be sent.
 #[derive(Debug)]
 pub(crate) struct ForwardedProposal {
     pub(crate) to: RaftPeer,

@@ -57,7 +57,6 @@ pub(super) struct BlobStore {
     names: Mutex<()>,
 }
 
-/// A file of the store, as listed.
 struct StoredFile {
     path: PathBuf,
     /// The digest at the end of the file's name.

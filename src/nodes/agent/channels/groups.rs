@@ -121,7 +121,6 @@ impl FencingChannels {
     }
 }
 
-/// The state of the networks on this node.
 #[derive(Debug, Default)]
 pub(crate) struct NetworkChannels {
     pub(crate) status: watch::Sender<NetworkStatus>,

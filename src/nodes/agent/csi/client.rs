@@ -21,7 +21,6 @@ use swarm_wire::csi::volume_capability::access_mode::Mode;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
-/// A connection to a CSI plugin.
 pub(super) struct CsiClient {
     channel: Channel,
     secrets: Labels,

@@ -77,7 +77,6 @@ impl VolumeLeases {
     }
 }
 
-/// How a writer must stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WriterStopMode {
     Graceful,

@@ -59,7 +59,6 @@ pub enum WatchdogRequest {
     Configure(Box<WatchdogConfig>),
 }
 
-/// The daemon's connection to its watchdog.
 #[async_trait]
 pub trait WatchdogLink: Send + Sync + Debug {
     /// The time on the watchdog's monotonic clock, which all processes of the host share.

@@ -162,7 +162,6 @@ fn create_private_directory(path: &Path, root: RootUserMapping) -> io::Result<()
     fs::set_permissions(path, fs::Permissions::from_mode(0o710))
 }
 
-/// Owner and mode of a file.
 struct FileOwnership {
     uid: u32,
     gid: u32,

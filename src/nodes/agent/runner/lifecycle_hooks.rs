@@ -43,7 +43,6 @@ impl TaskRunner {
         is_due && self.hooks(wanted).is_some_and(|hooks| !hooks.post_start.is_empty())
     }
 
-    /// Runs the post-start hooks. The task fails if one of them fails.
     pub(super) async fn run_post_start_hooks(&mut self, wanted: &TaskAssignment) {
         let (Some(hooks), Some(container)) = (self.hooks(wanted), self.container.clone()) else {
             return;

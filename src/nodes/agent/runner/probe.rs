@@ -52,7 +52,6 @@ pub(crate) struct ProbeStatus {
 }
 
 impl ProbeStatus {
-    /// The initial probe status of a task that this process has not probed yet.
     pub(crate) fn initial(probes: &Probes, status: &TaskStatus) -> Self {
         let has_started = status.state >= TaskState::Running;
         let reason = match (&probes.readiness, has_started) {
@@ -271,7 +270,6 @@ impl ProbeLoop {
         self.runtime.is_paused(self.task.id).await == Ok(true)
     }
 
-    /// Runs the probe once and returns the outcome.
     async fn attempt_probe(&self, probe: &Probe) -> ProbeOutcome {
         let (container, limit) = (&self.task.container, probe.timeout);
         if let ProbeHandler::Command(words) = &probe.handler {

@@ -119,7 +119,6 @@ impl TaskRunner {
             || *told != error && (!error.is_empty() || self.status.condition().is_not_ready())
     }
 
-    /// Reports the result of the task's probes to the managers, in the task's status.
     pub(super) async fn report_probe_status(&mut self) {
         let (state, message) = (self.status.state, self.status.message.clone());
         let status = self.status_now(state, message, self.probes.error());

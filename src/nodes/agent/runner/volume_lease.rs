@@ -11,8 +11,7 @@ use swarm_domain::volume::lease::FencingMode;
 use swarm_runtime::{Error, FenceAction, PauseState};
 
 use super::TaskRunner;
-use crate::fencing::status::VolumeLeaseState;
-use crate::fencing::status::WriterStopMode;
+use crate::fencing::status::{VolumeLeaseState, WriterStopMode};
 use crate::fencing::writer_stop::STOPPED_FOR_FAILOVER;
 use crate::step::{DesiredTaskState, ObservedContainer};
 use crate::task_assignment::TaskAssignment;

@@ -104,7 +104,6 @@ impl ManagerConnector {
         }
     }
 
-    /// Logs why there is no session with a manager.
     fn log_failure(&self, addr: SocketAddr, ended: &SessionEndReason) -> SessionFailure {
         let now = self.env.clock.instant();
         let mut failures = self.failures.lock();

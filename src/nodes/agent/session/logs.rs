@@ -167,7 +167,6 @@ struct LogSubscriptionContext {
     runtime: Arc<dyn Runtime>,
 }
 
-/// Publishes the logs of one task for one subscription.
 #[derive(Debug)]
 struct TaskLogPublisher {
     subscription: Arc<LogSubscriptionContext>,

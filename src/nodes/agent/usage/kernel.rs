@@ -39,7 +39,6 @@ enum CgroupDirectory {
     V2(String),
 }
 
-/// The control groups of a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ContainerCgroups {
     /// The engine's id of the container, which names its control groups.

@@ -16,7 +16,6 @@ use swarm_domain::node::port_check::{PortCheckRequest, PortProbe, PortProtocol};
 
 /// The timeout of a TCP probe. It allows for one lost SYN packet, which is retransmitted after one second.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(2500);
-/// The number of datagrams of one UDP probe.
 const DATAGRAMS_PER_PROBE: usize = 4;
 /// The pause after each datagram of a probe, and the time for which a receiver blocks.
 const DATAGRAM_INTERVAL: Duration = Duration::from_millis(100);

@@ -268,7 +268,6 @@ impl RouteSocket {
     }
 }
 
-/// The index of an interface, if it exists.
 fn index_of(name: &str) -> Result<Option<u32>, Error> {
     match if_nametoindex(name) {
         Ok(index) => Ok(Some(index)),

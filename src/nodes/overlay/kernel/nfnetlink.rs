@@ -113,7 +113,6 @@ impl NetfilterSocket {
         })
     }
 
-    /// Whether a table of the family `ip` with a name exists.
     pub(crate) fn has_ipv4_table(&mut self, name: &str) -> io::Result<bool> {
         let name = encode(TABLE_NAME, &[name.as_bytes(), &[0]].concat());
         let request = message(GET_TABLE, REQUEST, IPV4, 0, &name);

@@ -69,7 +69,6 @@ pub(crate) enum LinkOp {
         addr: IpAddr,
         mac: Mac,
     },
-    /// Remove a proxy NDP entry.
     DeleteNdpProxy {
         name: String,
         addr: Ipv6Addr,
@@ -98,12 +97,10 @@ pub(crate) enum LinkOp {
     DeleteReturnRoute {
         route: ReturnRoute,
     },
-    /// Assign an address to an interface.
     AddAddress {
         name: String,
         addr: IpAddr,
     },
-    /// Remove an address of an interface.
     DeleteAddress {
         name: String,
         addr: IpAddr,

@@ -7,9 +7,10 @@ use swarm_domain::network::tunnel::TunnelKey;
 use swarm_domain::node::assignment::{AssignmentItem, AssignmentItemKey, OverlayPeer};
 use swarm_domain::service::{EndpointMode, VersionNumber};
 use swarm_domain::task::{CrashLoopState, Slot};
-use swarm_domain::{AssignmentSet, Network, NodeId, Task, TaskState, TaskStatus, Timestamp};
-use swarm_domain::{Labels, Meta};
-use swarm_domain::{NetworkId, NetworkNode, ServiceId, TaskId};
+use swarm_domain::{
+    AssignmentSet, Labels, Meta, Network, NetworkId, NetworkNode, NodeId, ServiceId, Task, TaskId,
+    TaskState, TaskStatus, Timestamp,
+};
 
 use super::*;
 use crate::desired::LocalNetworkInputs;

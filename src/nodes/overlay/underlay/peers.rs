@@ -43,7 +43,6 @@ pub(super) struct LocalKeyPair {
     mac_verifier: Arc<RateLimiter>,
 }
 
-/// One WireGuard peer.
 pub(super) struct TunnelPeer {
     number: u32,
     pub(super) addr: Option<IpAddr>,

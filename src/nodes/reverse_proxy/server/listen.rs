@@ -22,8 +22,7 @@ use super::connection_balancer::{
     AcceptedConnection, ConnectionBalancer, ConnectionSlot, HandoffReceiver,
 };
 use super::cork::WriteCoalescingStream;
-use super::headers::ConnectionInfo;
-use super::headers::HttpVersion;
+use super::headers::{ConnectionInfo, HttpVersion};
 use super::lazy_futures::poll_when_woken;
 use super::proxy_protocol;
 use super::serve::serve;

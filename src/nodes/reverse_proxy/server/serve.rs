@@ -23,9 +23,7 @@ use super::access_log::AccessLogEntry;
 use super::body::{ReplayableBody, ResponseBody, ResponseBodySource};
 use super::client_connection::ClientConnection;
 use super::context::RequestContext;
-use super::early_response;
 use super::forward::{forward, is_retryable};
-use super::headers;
 use super::lazy_futures::poll_when_woken;
 use super::matcher::{CompiledRoute, MatchInput};
 use super::middleware::compress::{self, GzipBody};
@@ -35,6 +33,7 @@ use super::pages::{self, ErrorPageFormat, LocalResponse, ProxyError, RedirectKin
 use super::raw_path::{RawPath, redirect_target};
 use super::state::PoolName;
 use super::worker::{WorkerThreadState, spawn};
+use super::{early_response, headers};
 
 const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 /// The timeout for fetching a custom error page from the backend pool that serves it.

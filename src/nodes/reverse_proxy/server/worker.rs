@@ -37,7 +37,6 @@ pub(super) struct CrossThreadProxyState {
     pub(super) certificates: Arc<CertificateResolver>,
     /// The node's host name, for `X-Forwarded-Server`.
     pub(super) hostname: Option<http::HeaderValue>,
-    /// The metrics of requests that match no route.
     pub(super) unrouted_metrics: Arc<RouteMetrics>,
     /// The TLS configuration for connections to tasks.
     pub(super) backend_tls_config: Arc<ClientConfig>,
@@ -66,7 +65,6 @@ pub(super) struct WorkerThreadState {
     /// Owns the thread's async tasks, except those of connections and requests: see [`spawn`].
     pub(super) scope: AsyncTaskScope,
     pub(super) random_state: AtomicU64,
-    /// The tokens that are available for retries.
     pub(super) retry_budget: AtomicI64,
 }
 

@@ -126,7 +126,6 @@ impl DockerRuntime {
         Ok(own)
     }
 
-    /// Starts or restarts an auxiliary container of a task.
     pub(super) async fn restart_auxiliary(&self, task: TaskId, name: &str) -> Result<(), Error> {
         let id = self.part(task, name).ok_or(Error::Missing)?;
         self.call(Act::Start, START_TIMEOUT, |docker| async move {

@@ -76,7 +76,6 @@ impl EngineHealthCheck {
         })
     }
 
-    /// Returns the health after a failed check.
     fn after_failure(&self, before: HealthResult, now: Timestamp) -> HealthResult {
         if before.status == HealthStatusEnum::STARTING && now < self.start_period_end {
             return before;

@@ -35,7 +35,6 @@ const NAT_UNPROTECTED_MIN_API_VERSION: (usize, usize) = (1, 48);
 /// Docker's default number of consecutive failed health checks that make a container unhealthy.
 pub(crate) const DEFAULT_HEALTH_RETRIES: i64 = 3;
 
-/// Whether the engine is in a swarm of its own.
 pub(crate) fn swarm_mode(info: &SystemInfo) -> SwarmMode {
     let state = info.swarm.as_ref().and_then(|swarm| swarm.local_node_state);
     match state {

@@ -58,7 +58,6 @@ pub(crate) async fn read<T: DeserializeOwned>(response: Response<Incoming>) -> R
     })
 }
 
-/// Converts an error response of the engine to an [`Error`].
 pub(crate) async fn response_error(status: StatusCode, body: Incoming) -> Error {
     let bytes = match read_body(body).await {
         Ok(bytes) => bytes,

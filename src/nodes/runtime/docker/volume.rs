@@ -1,6 +1,6 @@
 //! The engine's volumes, and the containers that use them.
 
-use bollard::models::VolumeScopeEnum;
+use bollard::models::{ContainerSummary, Volume, VolumeCreateRequest, VolumeScopeEnum};
 use bollard::query_parameters as query;
 use swarm_domain::Labels;
 use swarm_domain::collections::CollectMap as _;
@@ -10,8 +10,6 @@ use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
-
-use bollard::models::{ContainerSummary, Volume, VolumeCreateRequest};
 
 use super::throwaway::is_throwaway;
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT};

@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use swarm_domain::ClusterVolumeId;
 use swarm_domain::container::Mount;
 
-use super::run_directory;
-use super::{ContainerCreationInput, Error, user_mount};
+use super::{ContainerCreationInput, Error, run_directory, user_mount};
 
 /// The directory in which CSI plugins mount volumes. It lies next to the daemon's run directory, not in it, so that
 /// `rm -r` of the run directory cannot delete data in volumes.

@@ -17,7 +17,6 @@ use super::{
 /// A mount of a file or directory inside a volume, with its templates expanded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubpathMount {
-    /// The name of the volume.
     pub volume: String,
     /// The path inside the volume.
     pub subpath: String,

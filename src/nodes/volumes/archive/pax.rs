@@ -3,7 +3,6 @@
 
 use std::io;
 
-/// The prefix of the keys of extended attributes.
 const XATTR_KEY_PREFIX: &[u8] = b"SCHILY.xattr.";
 
 /// The key and the value of a record in a tar archive's PAX extended header.

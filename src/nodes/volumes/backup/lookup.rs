@@ -25,7 +25,6 @@ const PAGE_SIZE: usize = 1_000;
 /// How many bytes of a dump tell which preset has made it.
 const BEGINNING_BYTES: u64 = 64;
 
-/// A stored backup, with its passphrase.
 #[derive(Debug)]
 pub(crate) struct StoredBackup {
     storage: BackupStorage,
@@ -106,7 +105,6 @@ impl StoredBackup {
         Ok(checked.map_err(|damage| format!("{}: {damage}", self.display_path())))
     }
 
-    /// The backup's path or URL.
     pub(crate) fn display_path(&self) -> String {
         self.storage.display_path(&self.name)
     }

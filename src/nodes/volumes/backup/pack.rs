@@ -35,7 +35,6 @@ enum BackupChunkPosition {
     Last,
 }
 
-/// Encrypts a backup file chunk by chunk.
 struct BackupChunkEncryptor {
     key: EncryptionKey,
     entropy: Arc<dyn Entropy>,
@@ -61,7 +60,6 @@ impl<W: Write> fmt::Debug for BackupEncoder<W> {
 pub(crate) struct BackupDigestAndSize {
     /// The digest of the content before compression.
     pub(crate) digest: [u8; 32],
-    /// The size of the file in bytes.
     pub(crate) bytes: u64,
 }
 

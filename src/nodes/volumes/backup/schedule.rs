@@ -33,7 +33,6 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Name prefix of the state files that record the last backup of each volume.
 const LAST_BACKUP_FILE_PREFIX: &str = "backed-up-";
 
-/// A volume with the backup schedule from its labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct VolumeWithBackupSchedule {
     volume: String,
@@ -41,7 +40,6 @@ struct VolumeWithBackupSchedule {
     plan: BackupPlan,
 }
 
-/// The last successful backup of a volume on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct LastSuccessfulBackup {
     began: Timestamp,

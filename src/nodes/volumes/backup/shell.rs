@@ -35,7 +35,6 @@ const INPUT_CHECK_SCRIPT: &str = r#" || exit
 unread=$(wc -c 2>/dev/null) || exit 0
 [ $unread -le "$2" ] || { echo "it did not read the last $unread bytes of the dump" >&2; exit 1; }"#;
 
-/// The arguments of `sh` that run a command.
 pub(crate) fn shell_arguments(command: &str) -> Vec<String> {
     let script =
         if command.replace("||", "").contains('|') { PIPEFAIL_SCRIPT } else { PLAIN_SCRIPT };
@@ -85,7 +84,6 @@ impl<'a> BackupCommand<'a> {
     }
 }
 
-/// The container in which backup commands run, and their timeout.
 #[derive(Clone, Debug)]
 pub(crate) struct ContainerForBackupCommand {
     /// The engine's id of the container.
@@ -93,7 +91,6 @@ pub(crate) struct ContainerForBackupCommand {
     pub(crate) timeout: CommandTimeout,
 }
 
-/// The standard input of a command, with its size.
 pub(crate) type CommandStdinWithSize = (mpsc::Receiver<CommandInput>, u64);
 
 /// A command that runs in a container. Dropping it kills the command.

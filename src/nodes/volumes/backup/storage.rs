@@ -79,7 +79,6 @@ impl BackupStorage {
         Ok(Self { scope: scope.clone(), backend })
     }
 
-    /// The path or URL of a backup.
     pub(crate) fn display_path(&self, name: &str) -> String {
         match &self.backend {
             BackupStorageBackend::Directory(directory) => {

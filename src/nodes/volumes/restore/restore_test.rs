@@ -32,7 +32,6 @@ use crate::backup::lookup::StoredBackup;
 use crate::backup::presets;
 use crate::error::VolumeError;
 
-/// Name prefix of the state files with the [`RestoreTestHistory`] of each volume.
 const HISTORY_FILE_PREFIX: &str = "restore-test-";
 /// How long a test for which a user waits may wait for the running one.
 const USER_QUEUE_TIMEOUT: Duration = Duration::from_secs(10 * 60);

@@ -46,7 +46,6 @@ struct FileStateOnTransferTarget {
     changed: i64,
 }
 
-/// The sending side of a volume copy.
 #[derive(Debug)]
 pub(crate) struct VolumeCopySource {
     tree: VolumeTree,

@@ -26,13 +26,11 @@ use crate::blocks::{
 };
 use crate::error::VolumeError;
 use crate::marker;
-use crate::tree::BLOCK_SIZE;
-use crate::tree::{OverwrittenPathKind, ScannedFile, VolumeTree, hard_link, parent_of};
+use crate::tree::{BLOCK_SIZE, OverwrittenPathKind, ScannedFile, VolumeTree, hard_link, parent_of};
 
 /// Number of files that the target node of a volume transfer reports to the source node in one batch.
 const REPORT_BATCH_SIZE: usize = 1024;
 
-/// The receiving side of a volume copy.
 #[derive(Debug)]
 pub(crate) struct VolumeCopyTarget {
     tree: VolumeTree,

@@ -15,8 +15,7 @@ use swarm_wire::node::{VolumeBlock, VolumeFile};
 
 use crate::blocks::{BlockHasher, Digest};
 use crate::error::VolumeError;
-use crate::tree::BLOCK_SIZE;
-use crate::tree::VolumeTree;
+use crate::tree::{BLOCK_SIZE, VolumeTree};
 
 /// Number of blocks that are written concurrently: network disks have a high latency, but handle many requests at once.
 const BLOCK_WRITER_THREADS: usize = 8;
@@ -27,7 +26,6 @@ const DIRECT_IO_ALIGNMENT: usize = 4 << 10;
 #[derive(Debug)]
 pub(crate) struct TransferTargetFile {
     pub(crate) path: Bytes,
-    /// The path as it is shown to users.
     display_path: String,
     size: u64,
     cached: File,

@@ -104,7 +104,6 @@ pub(super) fn name(node: NodeId, at: Timestamp) -> String {
 
 /// The file name suffix of verified backups.
 pub(super) const SUFFIX: &str = ".swarm";
-/// The suffix of a backup that is not verified yet.
 pub(super) const UNVERIFIED_SUFFIX: &str = ".unverified";
 
 /// The verified backups among the files of a directory, the oldest first.

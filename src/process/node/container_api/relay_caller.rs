@@ -16,7 +16,6 @@ use tokio::net::{UnixSocket, UnixStream};
 const ADDRESS_PREFIX: &str = "swarm/";
 const ID_LENGTH: usize = 64;
 
-/// The client of a relay process.
 #[derive(Clone, Debug)]
 pub(super) struct RelayCaller {
     /// The ID of the client's container; `None` for a process of the host.

@@ -21,7 +21,6 @@ const DEFAULT_SUBNET_SIZE: u8 = 24;
 /// attached to it.
 const DEFAULT_NETWORK_SIZE: u8 = 16;
 
-/// The values that a new cluster is created from.
 #[derive(Debug)]
 pub struct NewClusterParameters {
     pub cluster: ClusterId,

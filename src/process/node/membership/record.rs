@@ -63,7 +63,6 @@ pub(crate) enum MembershipRecordError {
     /// The membership record (`node.json`) cannot be read or written because of an I/O error.
     #[error("{}: {source}", path.display())]
     Io {
-        /// The path of the membership record (`node.json`).
         path: PathBuf,
         /// The I/O error from reading or writing the membership record.
         #[source]
@@ -75,7 +74,6 @@ pub(crate) enum MembershipRecordError {
         path.display()
     )]
     Damaged {
-        /// The path of the damaged membership record (`node.json`).
         path: PathBuf,
         /// Why the content of the membership record (`node.json`) is invalid.
         reason: String,
@@ -88,7 +86,6 @@ pub(crate) enum MembershipRecordError {
         path.display()
     )]
     Newer {
-        /// The path of the membership record (`node.json`).
         path: PathBuf,
         /// The format version that was found in the membership record (`node.json`).
         format: u32,
@@ -165,7 +162,6 @@ impl MembershipRecord {
         files::replace(&path, &content).map_err(failed)
     }
 
-    /// Removes the membership record (`node.json`).
     pub(crate) fn remove(state_dir: &Path) -> Result<(), MembershipRecordError> {
         let path = Self::path(state_dir);
         files::remove(&path).map_err(|source| MembershipRecordError::Io { path, source })

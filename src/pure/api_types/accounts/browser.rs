@@ -7,7 +7,6 @@
 use http::{HeaderMap, Method, header};
 use swarm_domain::text::url;
 
-/// The subprotocol of the API's WebSockets.
 pub const WEBSOCKET_SUBPROTOCOL: &str = "swarm";
 pub const PAGE_SECRET_HEADER: &str = "x-swarm-page";
 /// The prefix of the subprotocol that carries the page secret, because a page cannot set the headers of a WebSocket.
@@ -99,7 +98,6 @@ pub fn download_ticket(method: &Method, path: &str) -> Option<String> {
     }
 }
 
-/// Returns the value of the request's cookie with this name.
 pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let all = headers.get_all(header::COOKIE).iter().filter_map(|it| it.to_str().ok());
     let mut pairs = all.flat_map(|it| it.split(';')).filter_map(|it| it.trim().split_once('='));

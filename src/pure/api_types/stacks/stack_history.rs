@@ -1,8 +1,6 @@
 //! The bodies of the routes below `/x/v1/stacks/{name}` that record and read the history of a stack.
 
-use std::collections::BTreeMap;
-
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use swarm_domain::stack::{

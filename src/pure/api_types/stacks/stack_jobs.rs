@@ -141,7 +141,6 @@ pub struct StackVariable {
     pub value: Option<String>,
 }
 
-/// Where the value of a variable in stack files comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StackVariableSource {

@@ -126,7 +126,6 @@ impl AuditEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuditLimits {
-    /// The retention period, in days.
     pub days: u32,
     /// The maximum size of the audit log in megabytes. The size is limited because a full disk would stop the manager.
     pub megabytes: u32,

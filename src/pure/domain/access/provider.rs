@@ -123,7 +123,6 @@ pub struct FederatedIdentity {
     until: Timestamp,
 }
 
-/// The credential with which a caller authenticated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credential {
     /// A key of an account, by its digest.
@@ -330,7 +329,6 @@ impl AccessSpec {
         })
     }
 
-    /// Finds a provider by name, for modification.
     pub fn provider_mut(&mut self, name: &str) -> Result<&mut IdentityProvider, String> {
         self.provider(name)?;
         let found = self.providers.iter_mut().find(|it| it.name == name);

@@ -41,7 +41,6 @@ pub struct BackupName {
     pub kind: BackupKind,
 }
 
-/// The format of a backup's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BackupKind {

@@ -18,7 +18,6 @@ pub(crate) const BACKUP_CREDENTIALS: &str = crate::labels::BACKUP_CREDENTIALS;
 const S3_URL_PREFIX: &str = "s3://";
 /// How late a backup may be before it counts as overdue. Large volumes take a long time.
 const OVERDUE_GRACE_PERIOD: Duration = Duration::from_secs(3 * 3600);
-/// The maximum timeout of a backup's dump or hook command.
 const MAX_COMMAND_TIMEOUT: Duration = Duration::from_secs(720 * 3600);
 
 /// When and how a volume is backed up. An empty string means that the setting is not set.

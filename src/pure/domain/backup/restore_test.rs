@@ -84,7 +84,6 @@ impl RestoreTestStatus {
     }
 }
 
-/// What loads a dump.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DumpLoader {
     Preset,

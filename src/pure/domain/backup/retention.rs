@@ -53,7 +53,6 @@ impl FromStr for RetentionPolicy {
     }
 }
 
-/// Who has set the retention of a volume's backups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RetentionOwner {
     /// Others may only lengthen this retention.

@@ -81,7 +81,6 @@ pub enum AcmeStep {
         names: Vec<String>,
         replaces: Option<SecretId>,
     },
-    /// Remove secrets that are no longer needed.
     Remove(Vec<SecretId>),
 }
 
@@ -100,7 +99,6 @@ pub struct CertificateState {
     pub names: Vec<String>,
     /// The earliest expiry of the names' certificates; `None` if a name has no certificate.
     pub until: Option<Timestamp>,
-    /// The progress of issuance or renewal.
     pub progress: CertificateProgress,
 }
 
@@ -121,7 +119,6 @@ pub enum CertificateProgress {
     },
 }
 
-/// The certificates and orders of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct CertificateInventory {
     acme: AcmeSpec,

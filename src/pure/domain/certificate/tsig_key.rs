@@ -4,7 +4,6 @@ use crate::secret::Sensitive;
 use crate::text::base64;
 
 const ALGORITHMS: [&str; 4] = ["hmac-sha1", "hmac-sha256", "hmac-sha384", "hmac-sha512"];
-/// The algorithm of a key that names none.
 const DEFAULT_ALGORITHM: &str = "hmac-sha256";
 
 /// A TSIG key for dynamic DNS updates, parsed from a secret.

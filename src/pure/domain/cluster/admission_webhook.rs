@@ -12,9 +12,7 @@ use crate::text::units;
 use crate::{Extra, Nanos, ServiceSpec};
 
 const MAX_WEBHOOKS: usize = 10;
-/// The maximum length of an admission webhook's URL, in bytes.
 const MAX_URL_BYTES: usize = 2_048;
-/// The maximum size of an admission webhook's CA bundle, in bytes.
 pub const MAX_CA_BYTES: usize = 16 << 10;
 /// The minimum length of the key with which requests to an admission webhook are signed, in bytes.
 const MIN_SECRET_BYTES: usize = 16;

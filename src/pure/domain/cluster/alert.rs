@@ -10,7 +10,6 @@ use crate::collections::DynSort as _;
 use crate::service::ServiceSpec;
 use crate::{Extra, Nanos, Timestamp};
 
-/// Highest number of alerts in a cluster.
 const MAX_ALERTS: usize = 100;
 /// Longest name of an alert, in bytes.
 const MAX_NAME: usize = 64;
@@ -296,7 +295,6 @@ impl ClusterSpec {
         all
     }
 
-    /// Validates all alert rules.
     pub(crate) fn check_alerts(&self) -> Result<(), String> {
         let alerts = self.alerts.as_deref().unwrap_or_default();
         if alerts.len() > MAX_ALERTS {

@@ -125,7 +125,6 @@ pub enum AlertPayload {
 pub struct Notification {
     /// The alert's name.
     pub alert: String,
-    /// The name by which people know the cluster.
     pub cluster_name: String,
     pub cluster_id: String,
     /// At least one. Either all have ended, or none.

@@ -63,7 +63,6 @@ pub struct Autolock {
     pub key: Option<UnlockKey>,
 }
 
-/// Whether to rotate an existing unlock key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnlockKeyRotation {
     /// The existing key stays.

@@ -25,10 +25,13 @@ pub const fn blob_transfer_timeout(bytes: u64) -> Duration {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobStoreRequest {
-    /// Asks for the [`BlobUploadProgress`] of an upload.
-    UploadStatus { namespace: String, digest: ContentDigest },
-    /// Asks for the [`BlobReceipt`]s of a namespace.
-    Receipts { namespace: String },
+    UploadStatus {
+        namespace: String,
+        digest: ContentDigest,
+    },
+    Receipts {
+        namespace: String,
+    },
     /// Announces the bytes of an upload, which follow in the tunnel. The response is its [`BlobUploadProgress`].
     Upload(BlobUpload),
     /// Asks the node to send a blob in `BlobFrame`s.

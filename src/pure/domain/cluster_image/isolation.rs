@@ -18,7 +18,6 @@ pub enum RestrictedImageDecision {
     Run,
     /// The engine lacks the image, and a registry may have it.
     Pull,
-    /// The task is rejected with this message.
     Reject(String),
 }
 

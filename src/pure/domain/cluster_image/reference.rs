@@ -22,7 +22,6 @@ const MAX_REPOSITORY_LENGTH: usize = 180;
 /// The maximum length of a tag in bytes, as in the OCI distribution specification.
 const MAX_TAG_LENGTH: usize = 128;
 
-/// The error for a text that is not the name of a cluster image.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidImageName {
     /// The repository does not follow the OCI distribution specification.

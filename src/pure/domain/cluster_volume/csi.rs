@@ -113,7 +113,6 @@ impl fmt::Debug for CsiSecrets {
     }
 }
 
-/// A call to a CSI plugin, with its arguments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CsiCall {
     /// `CreateVolume`.
@@ -155,7 +154,6 @@ impl CsiCall {
     }
 }
 
-/// The arguments for provisioning a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateVolumeCall {
     /// The name by which the plugin recognises a repeated call.

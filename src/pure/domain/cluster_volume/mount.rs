@@ -13,7 +13,6 @@ use crate::{ClusterVolumeId, ServiceSpec, Task};
 /// The prefix of a mount source that means any volume of a group.
 pub const GROUP_PREFIX: &str = "group:";
 
-/// The cluster volumes that can satisfy a mount.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClusterVolumeSelector {
     Name(String),
@@ -32,7 +31,6 @@ impl ClusterVolumeSelector {
         is_valid_name(selector.name()).then_some(selector)
     }
 
-    /// Returns the name of the volume or of the group.
     pub fn name(&self) -> &str {
         let (Self::Name(name) | Self::Group(name)) = self;
         name

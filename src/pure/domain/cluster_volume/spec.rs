@@ -93,7 +93,6 @@ impl VolumeAccessMode {
 /// Whether a task mounts a volume read-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum VolumeUsage {
-    /// All of the task's mounts of the volume are read-only.
     ReadOnly,
     /// The task may write to the volume.
     ReadWrite,

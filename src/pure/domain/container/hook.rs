@@ -13,7 +13,6 @@ use super::probe::{Probe, ProbeHandler};
 use crate::{Labels, ServiceSpec};
 
 pub const PREFIX: &str = crate::labels::HOOK_PREFIX;
-/// The maximum duration of a sleep action, in seconds.
 const MAX_SLEEP_SECONDS: u64 = 3600;
 
 /// The point in a container's lifecycle at which a hook runs.
@@ -96,7 +95,6 @@ pub struct HookActionSpec {
 /// The lifecycle hooks of a service's tasks. Actions run in the listed order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hooks {
-    /// The actions that run after the container starts.
     pub post_start: Vec<HookAction>,
     /// The actions that run before the container is stopped.
     pub pre_stop: Vec<HookAction>,

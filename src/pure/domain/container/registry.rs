@@ -150,7 +150,6 @@ fn server_of(credentials: &Value) -> Option<&str> {
 pub struct DockerConfig(Value);
 
 impl DockerConfig {
-    /// Parses the text of Docker's `config.json`.
     pub fn parse(text: &str) -> Result<Self, UnreadableCredentials> {
         serde_json::from_str(text)
             .map(Self)

@@ -17,20 +17,16 @@ use crate::service::placement::spread::SpreadConstraint;
 use crate::service::stateful::ReplicaOrderingPolicy;
 use crate::volume::failover::FailoverPolicy;
 
-/// The role that is required to set a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LabelPermission {
     /// Every account that may deploy the object may set the label. Only admins can change the cluster's labels.
     Deployer,
-    /// Operators and admins may set the label.
     Operator,
-    /// Only admins may set the label.
     Admin,
     /// The cluster sets the label itself.
     System,
 }
 
-/// Whether a change of a service's label replaces its tasks.
 #[derive(Clone, Copy, Debug)]
 pub enum TaskReplacementOnLabelChange {
     /// Changing the label does not replace running tasks.

@@ -1,6 +1,5 @@
 //! The kinds of objects that have labels.
 
-/// A kind of object that has labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LabelTarget {
     Service,

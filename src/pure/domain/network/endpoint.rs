@@ -250,7 +250,6 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// The key by which the endpoints of a set are ordered.
     pub const fn sort_key(&self) -> (Slot, TaskId) {
         (self.slot, self.task)
     }

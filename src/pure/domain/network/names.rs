@@ -16,7 +16,6 @@ pub enum NameKind {
     Hostname,
 }
 
-/// A service that has a DNS name.
 #[derive(Clone, Copy, Debug)]
 pub struct NameOwner<'a, T> {
     /// The service's stack; empty if it has none.

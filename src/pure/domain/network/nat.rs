@@ -62,7 +62,6 @@ pub fn tunnel_address(node: NodeId, outer: IpAddr) -> IpAddr {
     IpAddr::V6(Ipv6Addr::from(first | u128::from(number)))
 }
 
-/// Whether an address was produced by [`tunnel_address`].
 pub fn is_tunnel_address(addr: IpAddr) -> bool {
     match addr {
         IpAddr::V4(addr) => addr.octets()[0] & 0xf8 == 0xf0,

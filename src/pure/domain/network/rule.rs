@@ -28,7 +28,6 @@ pub type RulePort = (Protocol, u16);
 /// The source or destination selector of a network policy rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RulePeer {
-    /// A service, by its name.
     Service(String),
     /// All services.
     Any,
@@ -198,7 +197,6 @@ impl ProtectedDestinations {
     }
 }
 
-/// Whether `outer` contains all addresses of `inner`.
 fn contains_subnet(outer: Subnet, inner: Subnet) -> bool {
     inner.prefix >= outer.prefix && outer.offset(inner.base).is_some()
 }

@@ -294,7 +294,6 @@ impl AssignmentSet {
         self.endpoints.range(first..=last).map(|(_, set)| set)
     }
 
-    /// Computes the diff that turns this set into `next`.
     pub fn diff(&self, next: &Self) -> AssignmentDiff {
         if std::ptr::eq(self, next) {
             return AssignmentDiff {
@@ -342,7 +341,6 @@ impl AssignmentSet {
         }
     }
 
-    /// Checks that [`Self::apply`] can apply a diff.
     pub fn check(&self, diff: &AssignmentDiff) -> Result<(), DiffOutOfSequence> {
         let expected = diff.from.is_none_or(|from| from == self.position);
         let is_known =

@@ -11,7 +11,6 @@ pub enum DegradationKind {
     /// The host is short of a resource, or has a fault that affects only some tasks. Tasks may still start, so the node gets
     /// those that no other node can take.
     Shortage,
-    /// The container engine does not respond.
     NoEngine,
     /// The host is shutting down, and hands over its volumes with failover or its part in their leases.
     ShuttingDown,

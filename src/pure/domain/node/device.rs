@@ -46,7 +46,6 @@ pub struct AssignedDevice {
     pub device: Device,
 }
 
-/// A device of a node, with the task that holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldDevice {
     #[serde(rename = "TaskID")]

@@ -16,14 +16,12 @@ pub enum TaskRelocationOutcome {
     Blocked,
     /// The task stops, and its replacement fits on no node.
     Unschedulable,
-    /// The task stops, and its replacement waits for the node that has its volume.
     WaitsForVolume,
     /// The task keeps running until its service's disruption budget allows it to stop.
     WaitsForBudget,
     /// The task keeps running until its replacement is ready on another node.
     WaitsForReplacement,
     Stopping,
-    /// The task stops and is not replaced.
     Stops,
     /// The task is replaced on another node.
     Moves,

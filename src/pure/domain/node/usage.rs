@@ -198,7 +198,6 @@ pub struct DirectoryDiskSpace {
     pub disk: Disk,
 }
 
-/// What a node keeps in one of its data directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DataDirectoryKind {

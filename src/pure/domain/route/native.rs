@@ -13,7 +13,6 @@ use super::{
 use crate::Labels;
 use crate::collections::CollectMap as _;
 
-/// The label with a service's routes.
 pub const ROUTE: &str = crate::labels::ROUTE;
 /// The label with the container port that receives the requests.
 pub const ROUTE_PORT: &str = crate::labels::ROUTE_PORT;

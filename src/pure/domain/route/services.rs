@@ -32,7 +32,6 @@ impl fmt::Display for RouteNamespace<'_> {
     }
 }
 
-/// A service with routing labels.
 #[derive(Debug)]
 pub(super) struct RoutedService<'a> {
     pub(super) name: &'a str,

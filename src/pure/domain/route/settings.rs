@@ -80,7 +80,6 @@ pub(super) fn sticky(pool: &str, settings: &mut RoutingLabelGroup) -> Option<Sti
     Some(StickyCookie { name: name.unwrap_or_else(|| cookie(pool).name), attributes })
 }
 
-/// The parsed `tls` settings of a Traefik router.
 pub(super) struct RouterTls {
     /// Whether the router takes connections with TLS.
     pub(super) is_on: bool,

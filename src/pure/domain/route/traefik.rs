@@ -62,7 +62,6 @@ pub(super) fn key(label: &str) -> Option<&str> {
     if is_mine { label.get(8..) } else { None }
 }
 
-/// Whether Traefik is enabled for a service with these labels.
 pub(super) fn is_enabled(labels: &Labels) -> bool {
     let enable = labels.iter().find(|(label, _)| label.eq_ignore_ascii_case("traefik.enable"));
     enable.is_none_or(|(_, value)| is_on(value))

@@ -15,7 +15,6 @@ const VARIABLES: [&str; 6] = [
 /// The beginnings of the databases' data directories. Their clients often have the same variables, but no volume there.
 const DATA_DIRECTORIES: [&str; 3] = ["/var/lib/postgres", "/var/lib/mysql", "/data/db"];
 
-/// Where a database gets the password for new data.
 #[derive(PartialEq, Eq)]
 enum PasswordSource<'a> {
     Value(&'a str),

@@ -8,7 +8,6 @@ use crate::backup::plan::{BACKUP_CREDENTIALS, BackupPlan};
 use crate::route::{ROUTE_PAGE, candidate_names};
 use crate::{ConfigId, SecretId, ServiceSpec};
 
-/// A reference from a service spec to a secret or config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecretOrConfigReference {
     /// A secret of a container, as a file or a variable.

@@ -61,7 +61,6 @@ pub fn name_in_file<'a>(stack: &str, name: &'a str) -> Option<&'a str> {
     name.strip_prefix(stack)?.strip_prefix('_')
 }
 
-/// The advice for a stack that lacks a secret or config.
 pub fn missing_value_advice(kind: &str, stack: &str, name: &str) -> String {
     let (stack, name) = (shell::quote(stack), shell::quote(name));
     format!("give it a value with `swarm {kind} set --stack {stack} {name} FILE`")

@@ -44,7 +44,6 @@ pub struct ContainerEdit {
     pub image: Option<String>,
     /// The variables to add or replace, each as `NAME=value`.
     pub set_env: Vec<String>,
-    /// The names of the variables to remove.
     pub remove_env: Vec<String>,
 }
 

@@ -15,7 +15,6 @@ use crate::network::NetworkAttachmentSpec;
 use crate::validate::InvalidField;
 use crate::{Extra, Labels, Nanos, Service, ServiceId, ServiceSpec, SpecVersion, Timestamp};
 
-/// Highest number of instances of one service.
 pub const MAX_INSTANCES: usize = 100;
 #[doc(hidden)]
 #[deprecated(note = "use `MAX_INSTANCES`")]
@@ -131,7 +130,6 @@ pub enum CheckAction {
 /// The outcome of an external instance's health check. The error holds the reason why the check failed.
 pub type CheckResult = Result<(), String>;
 
-/// The result of an instance's health check, together with the check that produced it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceHealthCheckReport {
     /// The check that was run. The instance's registration may have changed since.

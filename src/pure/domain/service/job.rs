@@ -14,7 +14,6 @@ use crate::{Labels, Nanos, Service, ServiceSpec, Task, Timestamp};
 
 /// The label with the times at which a job runs: a cron expression.
 pub const LABEL_SCHEDULE: &str = crate::labels::SCHEDULE;
-/// The label with the time zone of the schedule.
 pub const LABEL_TIMEZONE: &str = crate::labels::SCHEDULE_TIMEZONE;
 /// The label with the concurrency policy for a run that is due while another is in progress.
 pub const LABEL_OVERLAP: &str = crate::labels::SCHEDULE_OVERLAP;
@@ -307,7 +306,6 @@ impl Service {
         spec.has_schedule() || had_schedule && self.job.is_some_and(|run| !run.is_requested())
     }
 
-    /// Whether the service is a cron job that has no run in progress.
     pub fn is_idle_cron_job(&self, spec: &ServiceSpec) -> bool {
         self.is_cron_job(spec) && self.cron_history.active_runs().next().is_none()
     }

@@ -115,13 +115,11 @@ const SYNTAX_HELP: &str = "KEY==VALUE or KEY!=VALUE is expected, with KEY one of
                     node.ip, node.role, node.platform.os, node.platform.arch, node.labels.NAME, \
                     engine.labels.NAME, service";
 
-/// The error for a string that is not a valid placement constraint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?}: {reason}; {SYNTAX_HELP}")]
 pub struct InvalidConstraint {
     /// The string that could not be parsed as a placement constraint.
     pub text: String,
-    /// The reason why the string is not a valid placement constraint.
     pub reason: String,
 }
 

@@ -47,7 +47,6 @@ pub enum DesiredReplicas<P> {
 pub struct ReplicaTaskSummary<'a, P> {
     pub slot: P,
     pub created_at: Timestamp,
-    /// When the task ended, if it has.
     pub ended_at: Timestamp,
     pub desired: TaskState,
     pub state: TaskState,

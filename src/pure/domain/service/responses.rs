@@ -59,7 +59,6 @@ pub struct FailingRoute {
 }
 
 impl Service {
-    /// Returns the check of the current version.
     pub fn response_check(&self) -> Option<&ResponseCheck> {
         self.responses.check.as_ref().filter(|it| it.version == self.current)
     }

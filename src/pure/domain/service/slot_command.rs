@@ -6,7 +6,6 @@ use crate::{NodeId, Service};
 /// A user's command for one replica (task slot) of a service, such as stop, restart or move. The planner carries it out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaStopStartCommand {
-    /// The replica (task slot) to which the command applies.
     pub slot: Slot,
     /// The action that the user requested for the replica, such as stop, restart or move.
     pub action: ReplicaCommandKind,

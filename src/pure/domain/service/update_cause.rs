@@ -6,7 +6,6 @@ use super::responses::ResponseSummary;
 use super::{UpdateState, UpdateStatus};
 use crate::{Format, TaskId};
 
-/// The message of a rollback that a user asked for.
 pub const MANUAL_ROLLBACK_MESSAGE: &str = "manually requested rollback";
 /// The message of a completed rollback. After an automatic one, its reason follows.
 pub const ROLLBACK_COMPLETED_MESSAGE: &str = "rollback completed";
@@ -23,7 +22,6 @@ pub struct UpdateCause {
     pub rollback_obstacle: Option<String>,
 }
 
-/// Who has started a rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RollbackOrigin {

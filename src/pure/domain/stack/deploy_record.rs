@@ -191,11 +191,8 @@ pub enum RecordedSnapshot {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceChanges {
-    /// The names of the services that were created.
     pub created: Vec<String>,
-    /// The names of the services that were updated.
     pub updated: Vec<String>,
-    /// The names of the services that were removed.
     pub removed: Vec<String>,
     /// The number of further changed services, whose names are left out to limit the record's size.
     pub omitted: usize,

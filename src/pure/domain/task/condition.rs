@@ -32,7 +32,6 @@ pub enum TaskCondition<'a> {
 }
 
 impl TaskCondition<'_> {
-    /// Whether the condition is [`Self::NotReady`].
     pub const fn is_not_ready(self) -> bool {
         matches!(self, Self::NotReady(_))
     }

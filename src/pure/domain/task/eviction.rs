@@ -8,7 +8,6 @@ pub enum EvictionReason {
     /// A task of the given service, which has a higher priority, needed the task's resources.
     Preempted(ServiceId),
     NodeDrained,
-    /// The task's node was unreachable.
     NodeDown,
     NodeRemoved,
     /// The task's node no longer met the service's placement rules, such as its constraints.

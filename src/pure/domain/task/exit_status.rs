@@ -24,7 +24,6 @@ pub fn exit_error(code: i64) -> String {
     format!("task: non-zero exit ({code})")
 }
 
-/// How a process has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessExit {
     pub code: i64,

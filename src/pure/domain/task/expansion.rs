@@ -11,7 +11,6 @@ use super::template::function;
 use crate::container::{ContainerSpec, FileTarget};
 use crate::{ConfigId, SecretId};
 
-/// A template that cannot be expanded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid template {text:?}: {reason}")]
 pub struct InvalidTemplate {
@@ -54,7 +53,6 @@ pub enum IncludedFile {
     Config(ConfigId),
 }
 
-/// Expands templates with the values of one task.
 #[derive(Debug)]
 pub struct TemplateExpander {
     pub(crate) values: Value,

@@ -16,7 +16,6 @@ pub const MAX_LINE_BYTES: usize = 1 << 20;
 /// The capacity of a queue of joined lines. It is small because a request may have such queues for each task.
 pub const JOINED_LINE_QUEUE_CAPACITY: usize = 4;
 
-/// A line of a container's log, or a part of a long line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContainerLogLine<T> {
     /// The caller's identifier of the task that wrote the line.

@@ -10,7 +10,6 @@ use crate::Nanos;
 
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
-/// The forms that a duration may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DurationSyntax {
     /// Go's `time.ParseDuration`, as in Docker's flags and stack files.

@@ -5,7 +5,6 @@ use std::str::FromStr;
 use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 
-/// The maximum length of a pattern in bytes.
 const MAX_PATTERN_BYTES: usize = 1_024;
 /// The maximum size of a compiled regular expression in bytes. The limit is needed because any user with read access can
 /// make managers and agents compile one.
@@ -41,7 +40,6 @@ impl SearchPattern {
         &self.text
     }
 
-    /// Whether the pattern matches any part of a text.
     pub fn is_match(&self, text: &[u8]) -> bool {
         self.regex.is_match(text)
     }

@@ -120,7 +120,6 @@ pub struct VolumeMaintenance {
     pub work: MaintenanceOperation,
 }
 
-/// The operation for which the tasks of a volume are stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MaintenanceOperation {
     /// The volume is being moved: its last changes are being copied to the new node.

@@ -118,7 +118,6 @@ impl VolumeFaultReport {
 }
 
 impl Node {
-    /// The faults that the node has last reported.
     pub fn volume_faults(&self) -> Option<&VolumeFaultReport> {
         self.description.as_ref().map(|it| &it.volume_faults)
     }

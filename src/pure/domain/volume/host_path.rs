@@ -18,7 +18,6 @@ pub enum HostPathType {
     FileOrCreate,
     File,
     Socket,
-    /// An existing character device.
     CharDevice,
     BlockDevice,
 }

@@ -95,7 +95,6 @@ pub fn why_no_commits(facts: &HealthInputs<'_>) -> Option<String> {
     Some(format!("the manager {} stores no changes: {reason}", own.title()))
 }
 
-/// Returns the message of the alarm `no-quorum`.
 pub(crate) fn alarm_text(facts: &HealthInputs<'_>) -> String {
     let mut fencing = SelfFencingTasks::default();
     if let Some(state) = facts.state {

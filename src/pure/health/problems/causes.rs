@@ -25,7 +25,6 @@ use crate::volumes::data::unavailable::{UnavailableVolume, unavailable_volumes};
 /// What several alarms and symptoms can have in common. Equally severe problems are listed in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// This manager has no leader.
     NoLeader,
     /// The condition of the node with this name.
     Node(NodeFault, String),

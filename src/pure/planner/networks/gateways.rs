@@ -168,7 +168,6 @@ fn occupied(pass: &PlanningPass<'_>, plans: &[ServicePlan]) -> impl Iterator<Ite
     gateway_keys.filter(move |(network, _)| Some(*network) != default)
 }
 
-/// Allocates a gateway for a node in a network, if it has none.
 fn ensure_gateway(pass: &mut PlanningPass<'_>, (network, node): GatewayKey) {
     let gateway_key = (network, node);
     if has_gateway(pass, gateway_key) || pass.nodes.index_of(node).is_none() {

@@ -18,9 +18,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::task::eviction::EvictionReason;
 use swarm_domain::{Node, NodeId, Task, TaskState};
 
-use super::disruption;
-use super::liveness;
-use super::node_loss;
+use super::{disruption, liveness, node_loss};
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
 use crate::slots::moves;

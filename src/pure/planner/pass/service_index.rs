@@ -91,7 +91,6 @@ impl ServiceIndex {
         }
     }
 
-    /// Recomputes the ingress networks of all services.
     fn index_all_ingress(&mut self, view: &View) {
         self.ingress_counts.clear();
         self.ingress_networks.values_mut().for_each(Vec::clear);

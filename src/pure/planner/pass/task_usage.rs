@@ -116,7 +116,6 @@ impl TaskUsageCache {
         }
     }
 
-    /// Removes a task from the cached resource usage; the inverse of [`Self::add_task`].
     fn remove_task(&mut self, needs: &mut ResourceNeedsCache<'_>, task: &Task) {
         if task.node.is_none() {
             self.unplaced.remove(&(task.service, task.id));

@@ -5,10 +5,9 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use swarm_domain::Task;
-use swarm_domain::TaskState;
 use swarm_domain::service::stateful::ReplicaOrderingPolicy;
 use swarm_domain::task::Slot;
+use swarm_domain::{Task, TaskState};
 
 use super::restart::initial_desired_state;
 use crate::networks::addresses;

@@ -14,7 +14,6 @@ use super::{AuthorizationResult, Authorizer};
 use crate::State;
 
 impl State {
-    /// Returns the git source of a stack, if the stack follows a repository.
     pub fn git_source(&self, stack: &str) -> Option<&Arc<GitSource>> {
         self.git_sources.values().find(|it| it.stack == stack)
     }

@@ -25,7 +25,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// The delay before a node is swept again, if its last sweep has failed or spared something.
 const SWEEP_RETRY_DELAY: Duration = Duration::from_secs(15 * 60);
 
-/// Something that needs a cluster image.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClusterImageUser {
     /// The current spec of the service with this name.
@@ -46,11 +45,9 @@ impl fmt::Display for ClusterImageUser {
     }
 }
 
-/// The users of each cluster image that has any.
 pub type ClusterImageUsers = BTreeMap<ClusterImageId, BTreeSet<ClusterImageUser>>;
 
 impl State {
-    /// Returns what needs each cluster image.
     pub fn cluster_image_users(&self) -> ClusterImageUsers {
         let mut users = ClusterImageUsers::new();
         if self.cluster_images.is_empty() {

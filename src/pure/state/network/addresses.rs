@@ -17,7 +17,6 @@ pub enum IpAddressOwner {
 }
 
 impl State {
-    /// The owner of an address; `None` if the address is free.
     pub fn address_owner(&self, network: NetworkId, addr: IpAddr) -> Option<IpAddressOwner> {
         self.addresses.get(&(network, addr)).map(|owner| **owner)
     }

@@ -78,7 +78,6 @@ impl ServiceAffinity {
     }
 }
 
-/// Whether a spec may have constraints about other services.
 fn may_have_service_constraints(spec: &ServiceSpec) -> bool {
     let placement = spec.task_template.placement.as_ref();
     let has = |text: &String| text.to_ascii_lowercase().contains("service");

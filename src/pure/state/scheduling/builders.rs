@@ -12,7 +12,6 @@ use crate::State;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BuilderNode {
     pub id: NodeId,
-    /// The name of the node, for messages.
     pub name: String,
     /// The memory limit of a build step, without additional swap.
     pub memory_bytes: i64,

@@ -23,7 +23,6 @@ use crate::State;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskMove {
     pub service: ServiceId,
-    /// The replica (slot) whose task is to be moved.
     pub slot: Slot,
     /// The node that the task moves from, and the number of the service's tasks on that node.
     pub from: (NodeId, u64),
@@ -172,7 +171,6 @@ fn spread_levels(spec: &ServiceSpec) -> Vec<String> {
     spread::levels(spec, &SpreadConstraint::all_of(spec).unwrap_or_default())
 }
 
-/// The outcome of planning a rebalance.
 struct RebalancePlan<'a> {
     moves: Vec<TaskMove>,
     /// For each service that can be rebalanced, the distribution of its tasks across nodes after the planned moves.

@@ -12,7 +12,6 @@ use crate::State;
 /// How long after a recorded change the first task of its version may start, for example because an image is pulled.
 const MAX_START_DELAY: Duration = Duration::from_secs(120);
 
-/// A deployment or update of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, derive_more::Display)]
 pub enum ServiceChange {
     /// The deployment of the service's stack with this number has created or updated the service.

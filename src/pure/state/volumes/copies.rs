@@ -200,7 +200,6 @@ impl<'a> VolumeOwnershipLookup<'a> {
         (is_written || is_current()).then_some(copy)
     }
 
-    /// A node's report of a volume; `None` if the node does not have the volume.
     pub fn reported(self, node: NodeId, volume: &str) -> Option<&'a ReportedVolume> {
         self.state.node(node)?.volumes().iter().find(|it| it.name == volume && !it.missing)
     }

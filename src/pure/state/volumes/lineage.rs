@@ -72,7 +72,6 @@ fn has_reported(node: &Node, restore: &ClusterRestore) -> bool {
 }
 
 impl State {
-    /// The cluster's last restore or recovery, if any.
     pub fn last_restore(&self) -> Option<&ClusterRestore> {
         self.cluster.as_ref()?.spec.last_restore.as_ref()
     }

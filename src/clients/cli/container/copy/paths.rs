@@ -24,7 +24,6 @@ impl<'a> CopyEndpoint<'a> {
     }
 }
 
-/// Whether an existing path is a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PathKind {
     Directory,

@@ -16,7 +16,6 @@ use crate::os::{self, MonotonicInstant};
 /// A service whose disruption budget keeps a drain from stopping its tasks on a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BlockingDisruptionBudget {
-    /// The name of the service whose disruption budget blocks the drain.
     service: String,
     budget: ApiDisruptionBudget,
 }

@@ -26,7 +26,6 @@ use crate::stack::plan::{ObjectKind, OrphanedServicePolicy, PlanAction};
 use crate::stack::request::{BuildMode, DeployRequest, ImageResolution};
 use crate::stack::unconfirmed_variables;
 
-/// The edited files of a stack, with the options of their deployment.
 pub(super) struct StackFileEdit<'a> {
     pub(super) stack: &'a str,
     /// The stack as it runs.

@@ -21,7 +21,6 @@ use swarm_manifest::without_folder::ComposeEditor;
 
 use crate::Client;
 
-/// The files of a stack, with the stack as it runs.
 struct StackForm<'a> {
     stack: &'a str,
     current: &'a StackSnapshot,

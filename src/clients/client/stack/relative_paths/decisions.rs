@@ -11,7 +11,6 @@ use super::mode::{self, RelativePathOptions, StackFilesLocation};
 use super::mounts::{RelativeMountUse, RunningStack};
 use super::names;
 
-/// What one relative path becomes.
 #[derive(Clone, Debug)]
 pub(super) struct PathDecision {
     pub(super) path: RelativePath,
@@ -25,7 +24,6 @@ pub(super) struct PathDecision {
 }
 
 impl PathDecision {
-    /// Whether the path becomes a volume or a part of one.
     pub(super) const fn is_volume(&self) -> bool {
         matches!(self.conversion, PathConversion::Volume | PathConversion::VolumeSubpath)
     }
@@ -42,7 +40,6 @@ pub(super) fn below(directory: &RelativePath, path: &RelativePath) -> Option<Str
     Some(rest.iter().map(|part| part.to_string_lossy()).collect::<Vec<_>>().join("/"))
 }
 
-/// Decides what each path in `contents` becomes.
 pub(super) fn decide(
     stack: &Stack,
     uses: &[RelativeMountUse],

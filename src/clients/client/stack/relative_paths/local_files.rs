@@ -55,7 +55,6 @@ pub(super) enum FileModeOrigin {
 pub(super) struct UploadListing {
     /// The entries in the order of their names, each directory before its content.
     pub(super) entries: Vec<UploadEntry>,
-    /// The total size of the files in bytes.
     pub(super) bytes: u64,
     /// The names of the sockets, named pipes and devices, which are left out.
     pub(super) skipped: Vec<String>,

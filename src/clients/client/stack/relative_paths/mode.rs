@@ -21,7 +21,6 @@ pub enum RelativePathMode {
     Upload,
 }
 
-/// Where the files of a stack are, as seen from the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StackFilesLocation {
     Manager,

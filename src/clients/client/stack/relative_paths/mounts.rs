@@ -66,7 +66,6 @@ impl RunningStack {
         self.mounts().any(names::is_path_volume)
     }
 
-    /// Whether a running service mounts the volume with this name.
     pub(super) fn mounts_volume(&self, name: &str) -> bool {
         self.mounts().any(|it| it.kind == MountKind::Volume && it.source == name)
     }

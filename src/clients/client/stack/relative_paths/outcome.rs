@@ -13,7 +13,6 @@ pub struct RelativePathOutcome {
     pub(crate) notes: Vec<String>,
 }
 
-/// The kind of object that a relative path becomes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum RelativePathOutcomeKind {

@@ -13,7 +13,6 @@ use super::*;
 use crate::stack::plan::{self, DeployedStackState, OrphanedServicePolicy};
 use StackFilesLocation::{Checkout, Manager, OtherMachine};
 
-/// A directory with the files of a stack.
 struct ProjectDirectory(tempfile::TempDir);
 
 /// The result of a deployment: the outcomes of its paths, and the cluster afterwards.

@@ -23,7 +23,6 @@ use crate::{Client, reply};
 pub(super) const NO_WORKING_VERSION: &str =
     "not rolled back, because no earlier version of it has worked";
 
-/// Plans the rollback of a stack's last deployment.
 pub(super) async fn plan(
     client: &Client,
     stack: &str,
@@ -142,7 +141,6 @@ fn step(
     Ok(PlanStep { notes: vec![note], ..PlanStep::new(ObjectKind::Service, name, PlanAction::Keep) })
 }
 
-/// Returns the step that gives a service its previous spec.
 pub(super) fn rollback_step(service: &reply::ApiService) -> PlanStep {
     let current = Box::new(service.spec.clone());
     PlanStep {

@@ -8,10 +8,9 @@ use swarm_domain::route::writer::{RouteSettingValue, RouteSettings};
 
 use super::super::object::KubeObject;
 use super::super::workload::Workload;
-use super::RouteContext;
 use super::limits::{self, RouteLimits};
 use super::model::{DEFAULT_AUTH_RESPONSE_HEADERS, EntryPoints, RouteMiddleware};
-use super::{access, middleware};
+use super::{RouteContext, access, middleware};
 use crate::tree::YamlValue;
 use crate::unconverted::{UnconvertedField, annotations as unconverted};
 
@@ -288,7 +287,6 @@ impl IngressOptions {
     }
 }
 
-/// Returns the forward auth middleware for `auth-url`.
 fn forward_auth(object: &KubeObject<'_>, address: String) -> RouteMiddleware {
     let annotation_value = |name: &str| object.annotations.get(&format!("{NGINX}{name}"));
     let mut settings = vec![("forwardauth.address".to_owned(), address)];

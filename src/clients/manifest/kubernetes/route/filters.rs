@@ -7,7 +7,6 @@ use super::{RouteContext, middleware};
 use crate::fields::YamlMappingReader;
 use crate::unconverted::routes as unconverted;
 
-/// The result of converting the filters of one `HTTPRoute` rule.
 #[derive(Debug, Default)]
 pub(super) struct HttpRouteRuleFilters {
     pub(super) middlewares: Vec<RouteMiddleware>,

@@ -10,7 +10,6 @@ use super::{RouteContext, filters, gateway};
 use crate::fields::YamlMappingReader;
 use crate::unconverted::routes as unconverted;
 
-/// Reads all routes of an `HTTPRoute`.
 pub(super) fn read(
     object: &KubeObject<'_>,
     workloads: &[Workload<'_>],

@@ -12,7 +12,6 @@ use super::{RouteContext, access, middleware};
 use crate::fields::YamlMappingReader;
 use crate::unconverted::routes as unconverted;
 
-/// Reads all routes of an `IngressRoute`.
 pub(super) fn read(
     object: &KubeObject<'_>,
     workloads: &[Workload<'_>],

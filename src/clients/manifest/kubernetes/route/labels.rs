@@ -9,7 +9,6 @@ use super::super::workload::Workload;
 use super::RouteContext;
 use super::model::{HttpRoute, PathMatch, RouteBackend, RouteMiddleware};
 
-/// A workload that receives a route's requests.
 struct BackendWorkload {
     index: usize,
     port: u16,

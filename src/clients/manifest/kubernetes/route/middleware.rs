@@ -118,7 +118,6 @@ fn define(
     Some(own)
 }
 
-/// Finds the key of a setting, ignoring case.
 fn find_key(settings: &Labels, label: &str, setting: &str) -> Option<String> {
     let is_match = |key: &&String| {
         key.strip_prefix(label).is_some_and(|rest| rest.eq_ignore_ascii_case(setting))

@@ -28,10 +28,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const ENGINE_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for the report that a task has stopped, after the task's shell was killed.
 const TASK_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum size of one message with output.
 const MAX_OUTPUT_MESSAGE_BYTES: usize = 32 << 10;
 
-/// A terminal session with its client.
 pub(super) struct TerminalSession {
     pub(super) socket: WebSocket,
     pub(super) clock: Arc<dyn Clock>,

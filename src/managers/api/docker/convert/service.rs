@@ -142,7 +142,6 @@ pub(crate) fn spec_json(spec: &ServiceSpec) -> Value {
     shown
 }
 
-/// Converts the spec of a service's tasks (the task template) to Docker's JSON.
 pub(super) fn task_spec_json(spec: &ServiceSpec) -> Value {
     common_spec_json(spec).get_mut("TaskTemplate").map(Value::take).unwrap_or_default()
 }

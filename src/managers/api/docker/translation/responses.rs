@@ -14,7 +14,6 @@ use crate::docker::engine::MAX_RESPONSE_BYTES;
 use crate::docker::secret_masking::mask_secret_variables;
 use crate::error::Error;
 
-/// Who has created a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ContainerKind {
     /// The cluster, for a task.
@@ -23,7 +22,6 @@ pub(crate) enum ContainerKind {
     Standalone,
 }
 
-/// Whether a request lists containers or inspects one.
 pub(crate) fn shows_containers(request: &Request<Body>) -> bool {
     let path = request.uri().path();
     request.method() == Method::GET && path.starts_with("/containers/") && path.ends_with("/json")

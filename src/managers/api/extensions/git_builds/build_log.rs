@@ -13,7 +13,6 @@ const QUOTED_LINES: usize = 6;
 const MAX_LINE_CHARS: usize = 120;
 /// The number of BuildKit steps that are remembered, so that each is printed once.
 const RECENT_STEPS: usize = 64;
-/// The maximum size of one message of the engine, in bytes.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 /// The part of BuildKit's `StatusResponse` with the steps and their output.

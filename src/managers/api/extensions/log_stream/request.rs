@@ -103,7 +103,6 @@ fn visible_services_of_stack(
         .filter(move |id| state.stack_of_service(*id) == stack && caller.sees_service(state, *id))
 }
 
-/// The lines that a request for merged logs selects.
 #[derive(Clone, Debug)]
 pub(super) struct LogLineQuery {
     /// Whether new lines are sent after the backlog.

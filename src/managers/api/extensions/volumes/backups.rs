@@ -11,8 +11,7 @@ use swarm_app::volumes::restores::{self, RestoreVolumeRequest};
 use swarm_app::volumes::stored_backups::{
     self, BackupSource, StoredBackup, StoredBackups, reading_node,
 };
-use swarm_app::volumes::verification;
-use swarm_app::volumes::{backups, dumps};
+use swarm_app::volumes::{backups, dumps, verification};
 use swarm_dispatcher::{BackupOptions, DatabaseRestoreCommand};
 use swarm_domain::NodeId;
 use swarm_domain::backup::plan::timeout_seconds;

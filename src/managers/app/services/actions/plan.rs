@@ -21,7 +21,6 @@ use super::next_deploy::DeclaredService;
 /// The maximum number of volumes or routes that one sentence of a plan names.
 const MAX_LISTED_NAMES: usize = 5;
 
-/// What an action on a service would do.
 #[derive(Clone, Debug)]
 pub struct ServiceActionPlan {
     /// The revision of the service's spec from which the plan was made.

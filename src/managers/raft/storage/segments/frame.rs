@@ -12,7 +12,6 @@
 
 use swarm_env::disk::RaftLogRecord;
 
-/// Size of a segment's header in bytes.
 pub(super) const SEGMENT_HEADER_LEN: usize = 64;
 /// The size in bytes of the header of a frame, which is one checksummed change in a Raft log segment file.
 pub(super) const FRAME_HEADER_LEN: usize = 32;

@@ -44,7 +44,6 @@ pub(super) struct PartialWritesAfterCrash {
     pub(super) unused: Option<PathBuf>,
 }
 
-/// Returns the path of the Raft log segment file with a given number.
 pub(super) fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{PREFIX}{number:020}"))
 }

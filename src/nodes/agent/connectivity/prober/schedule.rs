@@ -32,7 +32,6 @@ const GONE_AFTER: Duration = Duration::from_secs(12);
 const MAX_IDLE_PATHS: usize = 8;
 /// The number of paths above which probing all targets in turn would take too long to be of use.
 const MAX_SWEPT_PATHS: usize = 64;
-/// The number of probes per round for each reason.
 const PROBES_PER_REASON: usize = 64;
 const MAX_CONCURRENT_PROBES: usize = 512;
 /// Long lists of targets are made anew only once in this many rounds.

@@ -45,7 +45,6 @@ impl WatchdogConfig {
     }
 }
 
-/// The other node of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LeasePeer {
     pub(crate) node: NodeId,

@@ -23,7 +23,6 @@ use crate::port_proxy::source_address_for;
 const FLOW_IDLE_TIMEOUTS: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(120)];
 /// The delay after a receive error, which prevents a busy loop.
 const RECEIVE_ERROR_DELAY: Duration = Duration::from_millis(100);
-/// The maximum size of a UDP datagram, in bytes.
 const MAX_DATAGRAM_BYTES: usize = 65_536;
 
 /// Identifies a UDP flow: the client's address, and the address of this host that it sends to.
@@ -36,7 +35,6 @@ pub(crate) struct UdpListener {
     flows: Mutex<BTreeMap<FlowKey, Arc<DatagramFlow>>>,
 }
 
-/// The UDP flow of one client.
 struct DatagramFlow {
     client: FlowKey,
     /// The address of this host that the UDP client sent to, which is used as the source address of replies.

@@ -64,7 +64,6 @@ pub enum RoutePasswordEdit {
     },
 }
 
-/// A database that a form can add.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DatabaseEngine {

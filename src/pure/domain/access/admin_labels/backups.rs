@@ -11,7 +11,6 @@ use crate::backup::preset::is_own_command;
 use crate::cluster::stack_limits::{StackLimits, StackPermission};
 use crate::labels::{BACKUP_PREFIX, BACKUP_TO};
 
-/// Returns the permission that a backup label needs, if any.
 fn required_permission(key: &str, value: &str) -> Option<StackPermission> {
     match key.strip_prefix(BACKUP_PREFIX) {
         Some("schedule" | "timezone" | "keep" | "timeout" | "verify") => None,

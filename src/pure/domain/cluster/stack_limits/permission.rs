@@ -76,7 +76,6 @@ impl StackLimits {
         }
     }
 
-    /// Returns these limits with further permissions.
     #[must_use]
     pub fn with_permissions(&self, permissions: &BTreeSet<StackPermission>) -> Self {
         let mut limits = self.clone();

@@ -23,7 +23,6 @@ const NANOS_PER_SECOND: u64 = 1_000_000_000;
 /// The steps of a series. Their starts are multiples of their length, so that a repeated query returns the same points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeriesSteps {
-    /// The start of the first step.
     pub start: Timestamp,
     pub step: Duration,
     pub count: u64,
@@ -144,7 +143,6 @@ impl RequestCounts {
         Self { requests: traffic.statuses[4], errors: traffic.statuses[4], times: [0; 8] }
     }
 
-    /// Adds the requests of another period or node to these.
     pub fn add(&mut self, other: &Self) {
         self.requests = self.requests.saturating_add(other.requests);
         self.errors = self.errors.saturating_add(other.errors);

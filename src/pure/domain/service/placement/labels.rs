@@ -20,9 +20,7 @@ pub const SKEW: &str = crate::labels::PLACEMENT_SKEW;
 pub const PRIORITY: &str = crate::labels::PRIORITY;
 /// The highest priority. The lowest is its negative, and the default is 0.
 const MAX_PRIORITY: i32 = 1_000;
-/// The label with the taints that a service tolerates.
 pub const TOLERATE: &str = crate::labels::TOLERATE;
-/// The label with the taints of a node.
 pub const TAINT: &str = crate::labels::TAINT;
 /// The cluster label that enables automatic rebalancing of tasks to less loaded nodes: `true` or `false`.
 pub const REBALANCE: &str = crate::labels::REBALANCE;
@@ -37,7 +35,6 @@ pub enum PlacementStrategy {
     Pack,
 }
 
-/// The scheduling settings in a service's labels.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct PlacementLabels {
     /// The scheduling strategy; the cluster's default applies if absent.
@@ -168,7 +165,6 @@ impl ClusterSpec {
         self.labels.get(REBALANCE).is_some_and(|it| it == "true")
     }
 
-    /// Enables or disables automatic rebalancing.
     #[expect(clippy::fn_params_excessive_bools, reason = "a setter")]
     pub fn set_rebalance(&mut self, is_enabled: bool) {
         self.labels.insert(REBALANCE.to_owned(), is_enabled.to_string());

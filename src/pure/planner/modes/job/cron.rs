@@ -18,7 +18,6 @@ use crate::slots::restart::{SlotRestartDecision, ended_before_start, slot_need};
 
 /// The maximum number of concurrent runs of a job; further runs are skipped.
 const MAX_CONCURRENT_RUNS: usize = 10;
-/// The number of runs that a cron job's history keeps.
 const RUN_HISTORY_LIMIT: usize = 20;
 
 pub(crate) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {

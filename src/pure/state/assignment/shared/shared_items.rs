@@ -58,7 +58,6 @@ impl SharedItems {
         self.versions.get(&section).map(|it| **it)
     }
 
-    /// Whether no item has changed since an earlier version.
     pub fn is_unchanged_since(&self, earlier: &Self) -> bool {
         self.versions == earlier.versions
     }

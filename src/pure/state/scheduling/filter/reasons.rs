@@ -22,13 +22,10 @@ pub enum NodeRejectionCategory {
     /// The node has too little free CPU, memory or generic resources for the task.
     Resources,
     Constraints,
-    /// The service does not tolerate a taint of the node.
     Taints,
-    /// The image does not support the node's platform.
     Platform,
     /// A host port that the task needs is already in use on the node.
     Ports,
-    /// The node does not have the devices that the task requests.
     DevicesMissing,
     /// Other tasks on the node hold the devices that the task requests.
     DevicesInUse,
@@ -65,7 +62,6 @@ pub enum NodeRejectionReason<'a> {
     /// The node has too little of a resource.
     Insufficient(ResourceShortfall<'a>),
     Constraint(&'a Constraint),
-    /// A constraint cannot be parsed.
     InvalidConstraint(&'a str),
     /// The service has an affinity to the named service, which has no task on the node. The boolean tells whether the
     /// named service exists.
@@ -74,7 +70,6 @@ pub enum NodeRejectionReason<'a> {
     AntiAffinityUnmet(&'a str),
     /// The given service runs on the node and has an anti-affinity to the task's service.
     AntiAffinityOfOther(ServiceId),
-    /// The node has this taint, which the service does not tolerate.
     Taint(&'a str),
     /// The service's image is not available for the node's platform, which this variant holds.
     Platform(&'a Node),
@@ -94,7 +89,6 @@ pub enum NodeRejectionReason<'a> {
     Spread(&'a SpreadConstraint),
     /// The node has reached its maximum of tasks on cluster networks.
     NetworkTaskLimit,
-    /// The node has reached its maximum of tasks.
     TaskLimit,
     /// The node has reported no key for encrypted networks.
     Encryption,

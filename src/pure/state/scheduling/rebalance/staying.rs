@@ -13,9 +13,7 @@ use crate::State;
 /// The tasks of a service that rebalancing leaves on a node although another node is less loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnmovedTasks {
-    /// The service whose tasks rebalancing does not move.
     pub service: ServiceId,
-    /// The replicas (slots) whose tasks rebalancing does not move.
     pub slots: Vec<Slot>,
     pub node: NodeId,
     /// The reason why rebalancing does not move the tasks.
@@ -34,7 +32,6 @@ pub enum RebalanceObstacle {
     /// Rebalancing does not move the task because two tasks of one replica must never run at the same time, and a move
     /// starts the new task first.
     AtMostOnce,
-    /// The service's restart condition is `none`.
     NeverRestarted,
     /// The service's placement strategy is bin packing.
     BinPacking,

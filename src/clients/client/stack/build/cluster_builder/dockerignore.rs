@@ -17,7 +17,6 @@ struct IgnoreRule {
 }
 
 impl DockerIgnore {
-    /// Parses the text of a `.dockerignore` file.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let lines = text.lines().filter(|line| !line.starts_with('#')).map(str::trim);
         let lines: Vec<_> = lines.filter(|line| !line.is_empty()).collect();

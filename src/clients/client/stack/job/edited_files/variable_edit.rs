@@ -119,7 +119,6 @@ impl PendingVariables {
     }
 }
 
-/// An edit of stored variables, with the stack that it is for.
 pub(crate) struct VariableEditPlanner<'a> {
     pub(crate) stack: &'a str,
     pub(crate) current: &'a StackSnapshot,
@@ -206,7 +205,6 @@ impl VariableEditPlanner<'_> {
     }
 }
 
-/// Warns of the new values that the files do not use.
 fn unused_warning(
     pending: &PendingVariables,
     files: &[DeployFile],

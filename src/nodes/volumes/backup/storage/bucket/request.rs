@@ -192,7 +192,6 @@ pub(super) fn elements<'a>(text: &'a str, name: &str) -> impl Iterator<Item = &'
     })
 }
 
-/// The unescaped texts of all XML elements with a name.
 pub(super) fn element_texts<'a>(
     text: &'a str,
     name: &str,
