@@ -9,6 +9,7 @@ mod backends;
 pub(super) mod peers;
 mod primary_listeners;
 mod prober;
+pub(crate) mod routing;
 mod silent_nodes;
 pub(super) mod tunnel_port;
 

@@ -5,6 +5,7 @@
 //! responds.
 
 mod directories;
+pub(crate) mod images;
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -22,15 +22,12 @@ pub mod fencing;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
 mod handle;
-mod images;
 mod journal;
 mod leaving;
 mod mounts;
 mod network;
 mod node_policy;
-mod overlay_driver;
 pub mod reconnect;
-mod routing;
 mod runner;
 mod session;
 mod step;
@@ -50,6 +47,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use describe::images;
 use mounts::image_mounts;
 use parking_lot::Mutex;
 use session::connector;
@@ -58,8 +56,8 @@ use tokio::sync::{Semaphore, mpsc};
 pub use blobs::remove_data_except_held_blobs;
 pub use journal::JournalError;
 pub use leaving::{ClusterLeaveMode, remove_leftovers};
+pub use network::driver::{OverlayDriver, ProbeOutcome};
 pub use node_policy::NodeAdmissionPolicyEnforcer;
-pub use overlay_driver::{OverlayDriver, ProbeOutcome};
 
 use swarm_domain::NodeId;
 use swarm_domain::cluster::timing::Timing;

@@ -4,6 +4,8 @@
 //! wait until their networks are ready. Heartbeats report the Raft log position up to which the assignments are applied
 //! to the kernel.
 
+pub(crate) mod driver;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,10 +20,10 @@ use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope};
 use swarm_runtime::{DesiredBridgeNetwork, Error, Runtime};
 use tokio::sync::watch;
 
+use self::driver::OverlayDriver;
 use super::channels::{
     MtuLimits, NetworkInputs, NetworkStatus, UnusableNetwork, publish_if_changed,
 };
-use super::overlay_driver::OverlayDriver;
 
 /// Interval of full resyncs, which find the changes that the kernel does not announce: those of most sysctls, and of the legacy
 /// variant of iptables.

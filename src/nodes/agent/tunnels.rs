@@ -20,8 +20,8 @@ use super::blobs::BlobService;
 use super::channels::TunnelInputs;
 use super::connectivity::tunnel_port;
 use super::csi::CsiPlugins;
+use super::describe::images;
 use super::fencing::writer_stop;
-use super::images;
 use super::node_policy::NodeAdmissionPolicyEnforcer;
 
 /// Maximum number of concurrent tunnels: many users may exec into the containers of one node.

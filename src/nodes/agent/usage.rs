@@ -27,7 +27,7 @@ use swarm_wire::node::{AgentMessage, UsageReport, UsageRequest};
 use tokio::sync::mpsc;
 
 use super::channels::UsageInputs;
-use super::overlay_driver::OverlayDriver;
+use super::network::driver::OverlayDriver;
 use billing::CumulativeUsageStore;
 use connection_rates::ServiceConnectionRates;
 use history::UsageHistory;

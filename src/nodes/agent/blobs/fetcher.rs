@@ -16,7 +16,7 @@ use swarm_wire::node::{ImageRequest, LineFrame, LineHead, NeededImage};
 use super::BlobService;
 use super::locks::KeyedLocks;
 use super::store::BlobRetention;
-use crate::images::PULL_IDLE_TIMEOUT;
+use crate::describe::images::PULL_IDLE_TIMEOUT;
 
 /// How long a fetch waits for the agent to have a session with a manager.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);

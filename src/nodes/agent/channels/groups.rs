@@ -17,8 +17,8 @@ use swarm_env::Instant;
 use tokio::sync::watch;
 
 use super::networks::NetworkStatus;
+use crate::connectivity::routing::{ProbeResults, Routing};
 use crate::fencing::status::{DaemonStopProgress, LeaderContact, VolumeLeases};
-use crate::routing::{ProbeResults, Routing};
 
 /// Written by `session`.
 #[derive(Debug, Default)]

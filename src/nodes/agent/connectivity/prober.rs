@@ -16,7 +16,7 @@ use swarm_env::Env;
 use self::schedule::{HEDGE_DELAY, ProbeSchedule, ROUND_INTERVAL, TIMEOUT};
 use self::targets::{ProbeAddresses, ProbeTargets};
 use crate::channels::ConnectivityInputs;
-use crate::routing::ProbeTarget;
+use crate::connectivity::routing::ProbeTarget;
 use crate::{OverlayDriver, ProbeOutcome};
 
 /// Probes for as long as the agent runs.

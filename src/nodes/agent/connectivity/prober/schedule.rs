@@ -14,7 +14,7 @@ use swarm_env::Instant;
 
 use super::targets::{ProbeAddresses, ProbeGroup, ProbeTargets};
 use crate::ProbeOutcome;
-use crate::routing::{PeerLiveness, ProbeResults, ProbeTarget};
+use crate::connectivity::routing::{PeerLiveness, ProbeResults, ProbeTarget};
 
 pub(super) const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a probe is repeated before its target counts as silent.

@@ -7,7 +7,7 @@ use swarm_domain::node::connectivity::OverlayPath;
 use swarm_domain::{AssignmentSet, NetworkId, NodeId, ServiceId};
 
 use crate::connectivity::peers;
-use crate::routing::ProbeTarget;
+use crate::connectivity::routing::ProbeTarget;
 
 /// The gateways of other nodes in the networks that have a service, and the tasks among which this node can choose.
 #[derive(Debug, Default)]

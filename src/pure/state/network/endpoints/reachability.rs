@@ -2,7 +2,7 @@
 //!
 //! Such a task may well be running. It receives new connections as long as no task of the service is more likely to respond,
 //! like a load balancer that fails open when all backends are unhealthy. If its host may be down, it is marked as suspect,
-//! and each node finds out for itself (`agent/routing`).
+//! and each node finds out for itself (`agent/connectivity/routing`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use swarm_domain::node::connectivity::OverlayTransport;
 use swarm_domain::{NetworkId, ServiceId, TaskId};
 
 use super::*;
-use crate::routing::PeerLiveness::{Alive, Dead, Gone, Silent};
+use crate::connectivity::routing::PeerLiveness::{Alive, Dead, Gone, Silent};
 
 const STEP: Duration = Duration::from_millis(250);
 

@@ -18,12 +18,12 @@ use swarm_runtime::{EngineImageIds, Error, Runtime};
 use swarm_transport::{Tunnel, TunnelError};
 use tokio::sync::watch;
 
-use super::channels::ImageInputs;
+use crate::channels::ImageInputs;
 
 /// An image pull that makes no progress for this long counts as failed; the manager then tries again, perhaps on another
 /// node. The timeout is long because the engine reports no progress for layers that are queued behind the layers of other
 /// images.
-pub(super) const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+pub(crate) const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Minimum interval between two queries to the engine for the images of this node's tasks, however many tasks start.
 const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum interval between two checks of the images of this node's tasks, in case an engine event was lost.
@@ -31,7 +31,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Keeps the agent's record of its tasks' images (image IDs and `VOLUME` paths) up to date. The engine is queried only if
 /// a task needs that information.
-pub(super) async fn run(env: Env, channels: Arc<ImageInputs>, runtime: Arc<dyn Runtime>) {
+pub(crate) async fn run(env: Env, channels: Arc<ImageInputs>, runtime: Arc<dyn Runtime>) {
     let mut events = Arc::clone(&runtime).watch_objects(swarm_runtime::EngineObjectKind::Image);
     let (mut sets, mut started) =
         (channels.assignments.set.subscribe(), channels.tasks.started.subscribe());
@@ -62,7 +62,7 @@ pub(super) async fn run(env: Env, channels: Arc<ImageInputs>, runtime: Arc<dyn R
 }
 
 /// Serves a manager's request for the images that the swarm has pulled on this node.
-pub(super) async fn send_pulled(runtime: &dyn Runtime, tunnel: Tunnel) -> Result<(), TunnelError> {
+pub(crate) async fn send_pulled(runtime: &dyn Runtime, tunnel: Tunnel) -> Result<(), TunnelError> {
     tunnel.to.send(Bytes::new()).await?;
     let pulled = runtime.pulled_images().await;
     let pulled = pulled.map_err(|error| TunnelError::Refused(error.to_string()))?;

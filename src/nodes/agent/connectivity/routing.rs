@@ -12,25 +12,25 @@ use swarm_domain::{AssignmentSet, NetworkId, NodeId, ServiceId, TaskId};
 
 /// A node's gateway in a network, or one of its tasks there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ProbeTarget {
-    pub(super) node: NodeId,
-    pub(super) network: NetworkId,
-    pub(super) task: Option<TaskId>,
+pub(crate) struct ProbeTarget {
+    pub(crate) node: NodeId,
+    pub(crate) network: NetworkId,
+    pub(crate) task: Option<TaskId>,
 }
 
 impl ProbeTarget {
-    pub(super) const fn of(network: NetworkId, endpoint: &Endpoint) -> Self {
+    pub(crate) const fn of(network: NetworkId, endpoint: &Endpoint) -> Self {
         Self { node: endpoint.node, network, task: Some(endpoint.task) }
     }
 
-    pub(super) const fn gateway(self) -> Self {
+    pub(crate) const fn gateway(self) -> Self {
         Self { task: None, ..self }
     }
 }
 
 /// What this node's probes say about a target. A task is at worst silent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum PeerLiveness {
+pub(crate) enum PeerLiveness {
     /// No probe contradicts the managers.
     #[default]
     Unknown,
@@ -44,7 +44,7 @@ pub(super) enum PeerLiveness {
     Gone,
 }
 
-pub(super) type ProbeResults = BTreeMap<ProbeTarget, PeerLiveness>;
+pub(crate) type ProbeResults = BTreeMap<ProbeTarget, PeerLiveness>;
 
 /// How likely a task is to serve a new connection, from most to least.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,7 +59,7 @@ enum Rank {
 
 /// Combines the assignments with the results of this node's probes.
 #[derive(Debug, Default)]
-pub(super) struct Routing {
+pub(crate) struct Routing {
     assigned: Arc<AssignmentSet>,
     liveness: ProbeResults,
     /// The endpoint sets that have a suspect or silent endpoint, as this node uses them.
@@ -67,7 +67,7 @@ pub(super) struct Routing {
 }
 
 impl Routing {
-    pub(super) fn set_assignments(&mut self, set: &Arc<AssignmentSet>) {
+    pub(crate) fn set_assignments(&mut self, set: &Arc<AssignmentSet>) {
         let before = std::mem::replace(&mut self.assigned, Arc::clone(set));
         for key in set.endpoints.differences(&before.endpoints) {
             self.update(*key);
@@ -75,7 +75,7 @@ impl Routing {
     }
 
     /// Returns whether the routes have changed.
-    pub(super) fn set_liveness(&mut self, liveness: ProbeResults) -> bool {
+    pub(crate) fn set_liveness(&mut self, liveness: ProbeResults) -> bool {
         if self.liveness == liveness {
             return false;
         }
@@ -107,13 +107,13 @@ impl Routing {
     }
 
     /// The nodes that have suspect endpoints.
-    pub(super) fn suspects(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn suspects(&self) -> BTreeSet<NodeId> {
         let sets = self.adjusted.keys().filter_map(|key| self.assigned.endpoints.get(key));
         sets.flat_map(|set| &set.endpoints).filter(|it| it.suspect).map(|it| it.node).collect()
     }
 
     /// The assignments, with the endpoints that this node uses.
-    pub(super) fn routes(&self) -> Arc<AssignmentSet> {
+    pub(crate) fn routes(&self) -> Arc<AssignmentSet> {
         let mut routes = Arc::clone(&self.assigned);
         for (key, set) in &self.adjusted {
             Arc::make_mut(&mut routes).endpoints.insert(*key, Arc::clone(set));
