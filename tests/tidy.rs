@@ -372,7 +372,7 @@ fn what_is_public_is_used() {
     // Only the text before the file's test module counts; single test functions may stand before
     // it.
     let shipped = |text: &str| {
-        let ends = ["mod tests {", "pub(super) mod tests {", "impl "]
+        let ends = ["mod tests {", "pub(super) mod tests {", "pub(crate) mod tests {", "impl "]
             .map(|it| text.find(&format!("\n#[cfg(test)]\n{it}")));
         ends.into_iter().flatten().min().unwrap_or(text.len())
     };

@@ -263,6 +263,7 @@ fn agent_messages() -> Vec<Vec<u8>> {
         description_json: br#"{"Hostname":"a"}"#.to_vec().into(),
         addr: vec![10, 0, 0, 1].into(),
         reports: vec![report.clone()],
+        format: swarm_domain::Format::NEWEST.0,
         ..Hello::default()
     };
     let several = Report { tasks: vec![report.clone(), report], ..Report::default() };

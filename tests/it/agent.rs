@@ -153,7 +153,12 @@ impl Fixture {
         let env = self.env.clone();
         let life =
             RunningAgent { agent, scope, env, peer, output, statuses: BTreeMap::new(), reports: 0 };
-        life.send(ToAgent::Welcome(Welcome { heartbeat_ms: 250, ..Welcome::default() })).await;
+        life.send(ToAgent::Welcome(Welcome {
+            heartbeat_ms: 250,
+            reconnect_ms: 1,
+            ..Welcome::default()
+        }))
+        .await;
         if let Some(FromAgent::Hello(hello)) = first.kind {
             let mut life = life;
             hello.reports.into_iter().for_each(|report| life.record(report));

@@ -8,6 +8,7 @@ mod image_volumes;
 mod import;
 pub mod instances;
 pub mod local_images;
+mod name_release;
 mod names;
 pub mod one_off;
 pub mod rebalance;
@@ -29,13 +30,14 @@ use swarm_domain::container::RegistryAuth;
 use swarm_domain::service::{Service, ServiceSpec, VersionNumber};
 use swarm_domain::{Revision, ServiceId, SpecVersion};
 use swarm_health::LocalImageIndex;
-use swarm_raft::Store;
 use swarm_state::scheduling::fit::ServiceCapacity;
 use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
 pub use self::canaries::CanaryAfterRollback;
 pub use self::import::ServiceImport;
 use self::import::import_service;
+pub use self::name_release::name_release_timeout;
+pub(crate) use self::name_release::wait_for_name;
 use super::admission_webhooks::SpecAdmission;
 use super::cluster::imported_ids;
 use super::error::{Error, GrpcStatusCode};
@@ -46,9 +48,6 @@ use super::{
 
 /// How long to wait for removed tasks to disappear, in addition to their stop grace period.
 pub(crate) const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
-/// The maximum time that creating a service waits for a removed service of the same name to release the name. The wait is
-/// limited because clients time out eventually.
-const MAX_NAME_RELEASE_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// A service that is about to be created: its generated ID, and the state snapshot against which its spec is checked.
 #[derive(Debug)]
@@ -153,29 +152,6 @@ fn creation(service: Service, version: SpecVersion, mount_scope: AllowedMountPat
             expect: Precondition::Absent,
         },
     ]
-}
-
-/// Waits until a service name is free. A removed service keeps its name until its tasks have stopped, but as in Docker,
-/// users must be able to create a service with that name right after the removal.
-pub(super) async fn wait_for_name(app: &App, store: &Store, name: &str) -> Result<(), Error> {
-    let held = |state: &State| state.service_named(name).is_some_and(|it| it.removing);
-    let limit = name_release_timeout(&store.view(), name);
-    let mut views = store.watch();
-    let free = views.wait_for(|view| !held(view));
-    match app.env.clock.timeout(limit, free).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(_)) => Err(Error::no_leader()),
-        Err(_) => Err(Error::conflict(format!(
-            "service {name} is still being removed: its tasks have not all stopped; try again when they have"
-        ))),
-    }
-}
-
-/// Returns how long the tasks of a removed service may keep its name in use.
-pub fn name_release_timeout(state: &State, name: &str) -> Duration {
-    let spec = state.service_named(name).and_then(|it| state.current_spec(it));
-    let grace = spec.map(|spec| spec.stop_time()).unwrap_or_default();
-    REMOVAL_TIMEOUT.saturating_add(grace).min(MAX_NAME_RELEASE_TIMEOUT)
 }
 
 /// A service that was read for an update, with its current spec version.

@@ -67,7 +67,7 @@ fn cluster(authority: CertificateAuthority) -> Cluster {
         volume_restores: Vec::new(),
         default_network: NetworkId::from_bytes([1; 16]),
         data_path_port: 4789,
-        format: swarm_domain::Format::OLDEST,
+        format: Format::OLDEST,
         autolock: swarm_domain::Autolock::default(),
         trust: TrustBundle::default(),
     }
@@ -234,6 +234,7 @@ async fn join_can_be_retried_with_the_same_key_only() {
         token: manager.token(role),
         availability: 0,
         node: id.encode(),
+        format: Format::NEWEST.0,
         ..IssueRequest::default()
     };
     let mut client = CertificateAuthorityClient::new(channels.channel(manager.addr));
@@ -266,6 +267,7 @@ async fn node_with_clock_skew_is_refused_before_it_joins() {
             availability: 0,
             node: key.node_id().encode(),
             clock: clock.0,
+            format: Format::NEWEST.0,
             ..IssueRequest::default()
         }
     };
@@ -382,7 +384,7 @@ async fn promotion_and_demotion_follow_the_state() {
     let (id, identity, channels) = manager.joined(Role::Worker).await;
     let worker_days = TlsIdentityHandle::new((*identity.current()).clone());
     let requests = manager.renewal(&identity, &channels, dir.path());
-    let join = JoinRequest { addr: "0.0.0.0:4321".to_owned(), format: 2 };
+    let join = JoinRequest { addr: "0.0.0.0:4321".to_owned(), format: Format::NEWEST.0 };
     let refused = manager.members(&channels).join(join.clone()).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied);
 
@@ -433,7 +435,7 @@ async fn leaving_waits_until_the_group_is_left() {
     let manager = Manager::start().await;
     let (id, _, channels) = manager.joined(Role::Manager).await;
     let addr = "10.0.0.9:2377".to_owned();
-    manager.members(&channels).join(JoinRequest { addr, format: 2 }).await.unwrap();
+    manager.members(&channels).join(JoinRequest { addr, format: Format::NEWEST.0 }).await.unwrap();
     let leave = |id: NodeId| LeaveRequest { node: id.encode() };
     let other = manager.members(&channels).leave(leave(node(100))).await.unwrap_err();
     assert_eq!(other.code(), Code::PermissionDenied);

@@ -412,8 +412,9 @@ fn managers_that_block_a_format_upgrade_are_listed_if_known() {
         commit(state, vec![put]).0.unwrap();
     };
     let (own, next) = (Format::NEWEST.0, Format::NEWEST.0 + 1);
-    used(&mut state, 3);
-    let only_leader = DataFormatUpgrade { used: Format(3), known: Format(own), blockers: None };
+    let old = Format::OLDEST.0;
+    used(&mut state, old);
+    let only_leader = DataFormatUpgrade { used: Format(old), known: Format(own), blockers: None };
     assert_eq!(upgrade(&state, None), Some(only_leader));
     let hold = |node: u8, knows: Option<u32>| DataFormatUpgradeBlocker {
         node: format!("n{node}"),
@@ -421,8 +422,8 @@ fn managers_that_block_a_format_upgrade_are_listed_if_known() {
         supported: knows.map(Format),
     };
     let holds = |heard: &[(u8, u32)], state: &State| upgrade(state, Some(heard)).unwrap().blockers;
-    let waits = vec![hold(2, Some(3)), hold(3, None)];
-    assert_eq!(holds(&[(1, own), (2, 3), (9, 3)], &state), Some(waits));
+    let waits = vec![hold(2, Some(old)), hold(3, None)];
+    assert_eq!(holds(&[(1, own), (2, old), (9, old)], &state), Some(waits));
     assert_eq!(holds(&[(1, own), (2, own), (3, own)], &state), Some(vec![]), "soon");
     used(&mut state, own);
     assert_eq!(upgrade(&state, Some(&[(1, own), (2, own), (3, own)])), None);

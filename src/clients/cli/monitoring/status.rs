@@ -358,18 +358,18 @@ mod tests {
     fn managers_blocking_a_format_upgrade_are_listed() {
         let line = |waits: serde_json::Value| {
             let mut reply = manager();
-            reply["Upgrade"] = json!({"Used": 1, "Known": 2, "WaitsFor": waits});
+            reply["Upgrade"] = json!({"Used": 8, "Known": 9, "WaitsFor": waits});
             shown(reply).lines().nth(2).unwrap_or_default().to_owned()
         };
-        expect_test::expect!["version:  0.1 in use, upgrade to 0.2 pending: run `swarm status` on the leader to see which managers block it"]
+        expect_test::expect!["version:  0.8 in use, upgrade to 0.9 pending: run `swarm status` on the leader to see which managers block it"]
         .assert_eq(&line(json!(null)));
-        expect_test::expect!["version:  0.1 in use, upgrade to 0.2 pending: all managers support it, so it will be enabled within minutes"]
+        expect_test::expect!["version:  0.8 in use, upgrade to 0.9 pending: all managers support it, so it will be enabled within minutes"]
         .assert_eq(&line(json!([])));
         let waits = json!([
-            {"Node": "host-2", "ID": "x2", "Knows": 1},
+            {"Node": "host-2", "ID": "x2", "Knows": 8},
             {"Node": "host-3", "ID": "x3", "Knows": null},
         ]);
-        expect_test::expect!["version:  0.1 in use, upgrade to 0.2 pending: waiting for host-2 (runs 0.1: upgrade it), host-3 (unreachable: start it, or if it is permanently lost, run `swarm node replace x3`)"]
+        expect_test::expect!["version:  0.8 in use, upgrade to 0.9 pending: waiting for host-2 (runs 0.8: upgrade it), host-3 (unreachable: start it, or if it is permanently lost, run `swarm node replace x3`)"]
         .assert_eq(&line(waits));
     }
 

@@ -1,6 +1,6 @@
 //! Finds the secrets and configs that a stack's files declare as external, and plans the generation of missing secrets.
 //!
-//! The managers prefer a stack's own value too (`state/secrets/set_values`). Without the same choice here, plans would show a change.
+//! The managers prefer a stack's own value too (`state/secrets/set_values`). Otherwise plans would show a change.
 
 use std::collections::BTreeMap;
 

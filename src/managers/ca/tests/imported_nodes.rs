@@ -56,19 +56,19 @@ async fn no_other_token_gives_the_id_of_a_node() {
 }
 
 #[tokio::test]
-async fn earlier_release_is_refused_once_an_id_is_wide() {
+async fn a_release_before_the_previous_one_cannot_join() {
     let manager = Manager::start().await;
     let (_, _, channels) = manager.joined(Role::Worker).await;
     let mut client = CertificateAuthorityClient::new(channels.channel(manager.addr));
-    let request = || IssueRequest {
+    let request = |format| IssueRequest {
         csr_pem: NodeKey::generate().unwrap().request().unwrap(),
         token: manager.token(Role::Worker),
+        format,
         ..IssueRequest::default()
     };
-    client.issue(request()).await.unwrap();
-    manager.import(NodeId::MAX).await;
+    client.issue(request(Format::OLDEST.0)).await.unwrap();
     let nodes = manager.store.view().nodes.len();
-    let refusal = client.issue(request()).await.unwrap_err();
-    assert!(refusal.message().contains("install version 0.8 or later"), "{refusal}");
+    let refusal = client.issue(request(Format::OLDEST.0 - 1)).await.unwrap_err();
+    assert!(refusal.message().contains("cannot run beside versions before 0.8"), "{refusal}");
     assert_eq!(manager.store.view().nodes.len(), nodes);
 }

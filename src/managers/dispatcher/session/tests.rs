@@ -19,6 +19,10 @@ async fn put(store: &Store, object: Object) {
     store.propose(None, vec![put], TIMEOUT).await.unwrap();
 }
 
+fn hello() -> FromAgent {
+    FromAgent::Hello(Hello { format: Format::NEWEST.0, ..Hello::default() })
+}
+
 #[tokio::test]
 async fn newly_joined_node_is_not_mistaken_for_a_removed_one() {
     let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
@@ -52,7 +56,7 @@ async fn a_node_that_leaves_has_a_session_until_its_tasks_have_ended() {
         let told = dispatcher.shared.reporter.batch(env.clock.instant());
         told.first().map(|it| (it.left, it.closed))
     };
-    say(FromAgent::Hello(Hello::default())).await;
+    say(hello()).await;
     say(FromAgent::Leaving(Leaving { ended: false })).await;
     let left = async {
         while told() != Some((true, false)) {
@@ -80,8 +84,8 @@ async fn agent_lost_with_the_leader_is_not_reported_as_closed() {
     let ((silent, inbox), (alive, other)) = (mpsc::channel(9), mpsc::channel(9));
     let mut sessions = [(1, inbox), (2, other)]
         .map(|(node, inbox)| dispatcher.accept(worker(node_id(node)), ReceiverStream::new(inbox)));
-    say(&silent, FromAgent::Hello(Hello::default())).await.unwrap();
-    say(&alive, FromAgent::Hello(Hello::default())).await.unwrap();
+    say(&silent, hello()).await.unwrap();
+    say(&alive, hello()).await.unwrap();
     let speaks = async {
         while say(&alive, FromAgent::Heartbeat(Heartbeat::default())).await.is_ok() {
             env.clock.sleep(timing.agent_heartbeat).await;

@@ -57,7 +57,7 @@ fn formats_include_only_nodes_with_valid_leases() {
     assert_eq!(table.formats(at(0)), None, "only the leader knows");
     table.open();
     table.renew(&[renewal(1, 0)], at(5_000));
-    let known = Some([(NodeId::from_bytes([9; 16]), Format::FIRST)].into());
+    let known = Some([(NodeId::from_bytes([9; 16]), Format::OLDEST)].into());
     assert_eq!(table.formats(at(6_999)), known);
     assert_eq!(table.formats(at(7_000)), Some(BTreeMap::new()), "silent");
     table.renew(&[LeaseRenewal { closed: true, ..renewal(1, 0) }], at(7_100));

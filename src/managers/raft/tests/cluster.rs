@@ -462,6 +462,7 @@ async fn the_leader_raises_an_outdated_format_on_all_members() {
         let limit = Duration::from_secs(10);
         let created = vec![swarm_state::fixtures::create(outdated)];
         members[0].store().propose(None, created, limit).await.unwrap();
+        members[1].store().watch().wait_for(|view| view.cluster.is_some()).await.unwrap();
         put(&members[1], 1).await.unwrap();
         assert_eq!(members[1].store().view().format(), Format::OLDEST, "a follower's write waits");
     }
@@ -483,27 +484,24 @@ super::over_both! {
 
 #[tokio::test]
 async fn concurrent_proposals_of_a_follower_each_get_their_own_outcome() {
-    for ignores_batches in [false, true] {
-        let cluster =
-            Cluster::over(LogStorageFormat::default(), Net { ignores_batches, ..Net::default() });
-        let [_first, second, _third] = cluster.three().await;
-        let (store, before) = (second.store(), configs(&second.store().view()));
-        let propose = async |number: u8| {
-            // Every third one expects a config that does not exist.
-            let expect = if number.is_multiple_of(3) {
-                swarm_state::Precondition::Present
-            } else {
-                swarm_state::Precondition::Absent
-            };
-            let change = swarm_state::fixtures::put(swarm_state::fixtures::config(number), expect);
-            let outcome = store.propose(None, vec![change], Duration::from_secs(30)).await;
-            assert_eq!(
-                matches!(outcome, Err(ProposeError::Rejected(_))),
-                number.is_multiple_of(3),
-                "{outcome:?}"
-            );
+    let cluster = Cluster::on(LogStorageFormat::default());
+    let [_first, second, _third] = cluster.three().await;
+    let (store, before) = (second.store(), configs(&second.store().view()));
+    let propose = async |number: u8| {
+        // Every third one expects a config that does not exist.
+        let expect = if number.is_multiple_of(3) {
+            swarm_state::Precondition::Present
+        } else {
+            swarm_state::Precondition::Absent
         };
-        futures::future::join_all((1..=150).map(propose)).await;
-        assert_eq!(configs(&store.view()), before + 100);
-    }
+        let change = swarm_state::fixtures::put(swarm_state::fixtures::config(number), expect);
+        let outcome = store.propose(None, vec![change], Duration::from_secs(30)).await;
+        assert_eq!(
+            matches!(outcome, Err(ProposeError::Rejected(_))),
+            number.is_multiple_of(3),
+            "{outcome:?}"
+        );
+    };
+    futures::future::join_all((1..=150).map(propose)).await;
+    assert_eq!(configs(&store.view()), before + 100);
 }

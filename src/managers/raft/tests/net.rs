@@ -22,8 +22,6 @@ pub(super) struct Net {
     pub(super) changes: watch::Sender<u64>,
     /// Whether members see the end of a process, as on a network that resets connections.
     pub(super) tells_of_ends: bool,
-    /// Whether members ignore all but the first proposal of a call, as earlier releases do.
-    pub(super) ignores_batches: bool,
 }
 
 impl Net {
@@ -116,12 +114,9 @@ impl PeerTransport for MemoryTransport {
     async fn propose(
         &self,
         to: RaftPeer,
-        mut request: ProposeRequest,
+        request: ProposeRequest,
         limit: Duration,
     ) -> Result<ProposeReply, PeerError> {
-        if self.net.ignores_batches {
-            request.more.clear();
-        }
         self.find(to, limit).await?.propose(request).await
     }
 

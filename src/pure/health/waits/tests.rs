@@ -1,10 +1,9 @@
 //! Tests which obstacles need an operator.
 
 use serde_json::{Value, json};
-use swarm_domain::network::tunnel::{TunnelEndpoint, TunnelKey};
 use swarm_domain::node::Reachability;
 use swarm_domain::node::outage::ReplacementHold;
-use swarm_domain::{ClaimId, Format, TaskState, VolumeClaim};
+use swarm_domain::{ClaimId, TaskState, VolumeClaim};
 use swarm_state::fixtures::{commit, create, node, placed, put, service_id, small, version};
 use swarm_state::{Change, Object, Precondition};
 
@@ -95,13 +94,7 @@ fn a_degraded_node_and_a_missing_cluster_volume_may_recover() {
     assert_eq!(after(&state, 600).outlook, Outlook::MayRecover);
 
     let mount = json!({"Type": "cluster", "Source": "db", "Target": "/data"});
-    let mut state = unplaced(&json!({"ContainerSpec": {"Mounts": [mount]}}));
-    assert_eq!(after(&state, 600).outlook, Outlook::NeedsOperator, "the nodes need an upgrade");
-    let mut upgraded = node(1);
-    let description = upgraded.description.get_or_insert_default();
-    description.agent_format = Some(Format::NEWEST.0);
-    description.tunnel = Some(TunnelEndpoint::of(TunnelKey([2; 32])));
-    commit(&mut state, vec![put(upgraded, Precondition::Any)]).0.unwrap();
+    let state = unplaced(&json!({"ContainerSpec": {"Mounts": [mount]}}));
     assert_eq!(after(&state, 600).outlook, Outlook::MayRecover);
 }
 
