@@ -19,8 +19,9 @@ use swarm_state::{Object, State, View};
 use swarm_wire::manager::{ProposeReply, ProposeRequest};
 
 /// State directories, each with the commit whose binary wrote it, and the format of its state.
-const FIXTURES: [(&str, Format, &[u8]); 7] = [
+const FIXTURES: [(&str, Format, &[u8]); 8] = [
     ("9e678f097c8f", Format::FIRST, include_bytes!("state-9e678f097c8f.tar.gz")),
+    ("6eecc323b5ce", Format(2), include_bytes!("state-6eecc323b5ce.tar.gz")),
     ("ebdc58306625", Format(3), include_bytes!("state-ebdc58306625.tar.gz")),
     ("2d53dc57365b", Format(4), include_bytes!("state-2d53dc57365b.tar.gz")),
     ("2ad97cf790c3", Format(5), include_bytes!("state-2ad97cf790c3.tar.gz")),
