@@ -178,6 +178,13 @@ fn make_cluster_with_two_tasks() -> Vec<Object> {
                 }
             }
             Object::Task(_) => {}
+            Object::Cluster(cluster) => {
+                let format = swarm_domain::Format::NEWEST;
+                all.push(Object::Cluster(Arc::new(swarm_domain::Cluster {
+                    format,
+                    ..(*cluster).clone()
+                })));
+            }
             Object::Node(node) => {
                 all.push(Object::Node(Arc::new(Node {
                     id: other,

@@ -154,7 +154,7 @@ impl Fixture {
         let life =
             RunningAgent { agent, scope, env, peer, output, statuses: BTreeMap::new(), reports: 0 };
         life.send(ToAgent::Welcome(Welcome {
-            heartbeat_ms: 250,
+            heartbeat_ms: 60_000, // so rare that the agent waits for no echo
             reconnect_ms: 1,
             ..Welcome::default()
         }))

@@ -18,8 +18,8 @@ use swarm_transport::{AgentSessionStreams, LinkError, ManagerLink, TUNNEL_QUEUE_
 use swarm_wire::node::agent_message::Kind as FromAgent;
 use swarm_wire::node::manager_message::Kind as ToAgent;
 use swarm_wire::node::{
-    AgentMessage, Heard, LineCall, LineFrame, LogMessage, ManagerMessage, ReportAck, TunnelRequest,
-    Welcome, tunnel_request,
+    AgentMessage, Echo, Heard, LineCall, LineFrame, LogMessage, ManagerMessage, ReportAck,
+    TunnelRequest, Welcome, tunnel_request,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::StreamExt as _;
@@ -85,8 +85,11 @@ impl ManagerLink for FakeLink {
         if self.refused.silent.lock().contains(&addr) {
             std::future::pending::<()>().await;
         }
-        let (outgoing, from) = mpsc::channel(1024);
+        let (outgoing, sent) = mpsc::channel(1);
+        let (forward, from) = mpsc::channel(1024);
         let (to, incoming) = mpsc::channel(16);
+        #[expect(clippy::disallowed_methods, reason = "it ends with the session")]
+        tokio::spawn(send_echoes(sent, forward, to.downgrade()));
         let closed = LinkError::Unreachable { addr, reason: "test is over".to_owned() };
         self.sessions.send(Peer { addr, to, from }).await.map_err(|_| closed)?;
         Ok(AgentSessionStreams { outgoing, incoming })
@@ -110,6 +113,24 @@ impl ManagerLink for FakeLink {
         let caller = self.caller.lock().take();
         caller.and_then(|caller| caller.send(far).ok()).ok_or(nobody)?;
         Ok(Tunnel::new(to, Box::pin(ReceiverStream::new(asked).map(Ok))))
+    }
+}
+
+/// Forwards an agent's messages to the test, and echoes heartbeats also while the test reads nothing.
+async fn send_echoes(
+    mut sent: mpsc::Receiver<AgentMessage>,
+    test: mpsc::Sender<AgentMessage>,
+    agent: mpsc::WeakSender<Result<ManagerMessage, LinkError>>,
+) {
+    while let Some(message) = sent.recv().await {
+        if matches!(&message.kind, Some(FromAgent::Heartbeat(beat)) if beat.echo)
+            && let Some(agent) = agent.upgrade()
+        {
+            agent.try_send(Ok(ManagerMessage { kind: Some(ToAgent::Echo(Echo {})) })).ok();
+        }
+        if test.send(message).await.is_err() {
+            return;
+        }
     }
 }
 
