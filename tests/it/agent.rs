@@ -155,7 +155,6 @@ impl Fixture {
             RunningAgent { agent, scope, env, peer, output, statuses: BTreeMap::new(), reports: 0 };
         life.send(ToAgent::Welcome(Welcome {
             heartbeat_ms: 60_000, // so rare that the agent waits for no echo
-            reconnect_ms: 1,
             ..Welcome::default()
         }))
         .await;
@@ -191,7 +190,11 @@ impl RunningAgent {
             if let Some(FromAgent::Report(report)) = message.unwrap().kind {
                 report.tasks.into_iter().for_each(|report| self.record(report));
                 self.reports += 1;
-                self.send(ToAgent::Ack(ReportAck { reports: self.reports, format: 0 })).await;
+                self.send(ToAgent::Ack(ReportAck {
+                    reports: self.reports,
+                    format: swarm_domain::Format::NEWEST.0,
+                }))
+                .await;
             }
         }
     }

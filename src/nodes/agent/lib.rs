@@ -248,6 +248,7 @@ impl AgentHandle {
             failures: Mutex::default(),
             slow_sessions: reconnect::SlowSessions::default(),
             reconnect_ms: 0.into(),
+            is_cluster_old: false.into(),
             instance: env.entropy.number(),
             usage,
         };

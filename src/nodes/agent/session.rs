@@ -7,6 +7,7 @@ mod assignments;
 pub(crate) mod connector;
 mod journal_writes;
 pub(crate) mod logs;
+mod old_cluster;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -49,8 +50,10 @@ pub(super) enum SessionEndReason {
     Closed,
     #[error("the manager did not respond within {} s", WELCOME_TIMEOUT.as_secs())]
     HandshakeTimeout,
-    #[error("the manager is too old: {0}")]
-    OldManager(SkippedRelease),
+    #[error("the cluster is too old: {0}")]
+    OldCluster(SkippedRelease),
+    #[error("the cluster is new enough now; connecting again")]
+    ClusterUpgraded,
     #[error("the manager has stopped responding")]
     EchoTimeout,
     #[error("timed out sending a message to the manager")]
@@ -141,6 +144,7 @@ impl<'a> ManagerSession<'a> {
         };
         session.send_hello().await?;
         session.receive_welcome().await?;
+        session.refuse_known_old_cluster().await?;
         Ok(session)
     }
 
@@ -316,10 +320,6 @@ impl<'a> ManagerSession<'a> {
                 "expected Welcome as the first message".to_owned(),
             ));
         };
-        // Managers do not name their release, but only those before 0.8 send no delay.
-        if welcome.reconnect_ms == 0 {
-            return Err(SessionEndReason::OldManager(SkippedRelease));
-        }
         self.apply_welcome(&welcome);
         Ok(())
     }
@@ -460,6 +460,7 @@ impl<'a> ManagerSession<'a> {
                     .send_replace(Some(settled.index).filter(|index| *index > 0));
             }
             Some(FromManager::Ack(ack)) => {
+                self.check_cluster_version(&ack)?;
                 self.committed = ack.reports.min(self.sent);
                 // The manager counts the Hello message as the first report.
                 publish_if_changed(&channels.address.committed, Some(self.own));

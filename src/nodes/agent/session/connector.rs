@@ -5,7 +5,7 @@ pub(crate) mod migration;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -45,6 +45,8 @@ pub(crate) struct ManagerConnector {
     pub(crate) slow_sessions: SlowSessions,
     /// The value in the last Welcome message.
     pub(crate) reconnect_ms: AtomicU32,
+    /// Whether the last acknowledgement has named a cluster version that this release does not support.
+    pub(crate) is_cluster_old: AtomicBool,
     /// A random number that tells this process from the agent of a cloned host.
     pub(crate) instance: u64,
     /// Queue for the managers' queries about resource usage on this node.

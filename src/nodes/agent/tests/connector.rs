@@ -113,3 +113,27 @@ async fn session_follows_its_manager_to_a_new_address() {
     assert_eq!(life.manager().await.peer.addr, addr(renamed));
     life.kill().await;
 }
+
+#[tokio::test]
+async fn no_assignments_are_taken_from_a_cluster_that_was_too_old_until_it_is_upgraded() {
+    use super::{Position, TaskState, one, spec};
+    use swarm_domain::Format;
+    let ack = |format| ToAgent::Ack(swarm_wire::node::ReportAck { reports: 1, format });
+    let world = TestNode::new();
+    let mut life = world.start().await;
+    let first = life.manager().await;
+    first.send(ack(0)).await;
+    first.left(&world.env).await;
+    let (id, set) = one(1, TaskState::Running, &spec(&["sleep"]));
+    for format in [0, Format::OLDEST.0 - 1, Format::OLDEST.0] {
+        let mut manager = life.manager().await;
+        manager.assign(set.clone()).await;
+        manager.send(ack(format)).await;
+        manager.left(&world.env).await;
+        assert_eq!(life.agent.assignments().borrow().position, Position::default(), "{format}");
+    }
+    let mut upgraded = life.manager().await;
+    upgraded.assign(set).await;
+    upgraded.until(&world.env, id, TaskState::Running).await;
+    life.kill().await;
+}

@@ -9,7 +9,7 @@ use super::*;
 async fn running(world: &TestNode) -> (AgentRun, FakeManager, TaskId) {
     let mut life = world.start().await;
     let mut manager = life.accept_hello().await;
-    let welcome = Welcome { heartbeat_ms: 20, reconnect_ms: 1, hears: true, ..Welcome::default() };
+    let welcome = Welcome { heartbeat_ms: 20, hears: true, ..Welcome::default() };
     manager.send(ToAgent::Welcome(welcome)).await;
     let mut spec = spec(&["sleep"]);
     spec["Labels"] = json!({LABEL_ONCE: "true"});

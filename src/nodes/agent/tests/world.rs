@@ -310,12 +310,7 @@ impl AgentRun {
 
 impl FakeManager {
     pub(super) async fn welcome(&self) {
-        self.send(ToAgent::Welcome(Welcome {
-            heartbeat_ms: 20,
-            reconnect_ms: 1,
-            ..Welcome::default()
-        }))
-        .await;
+        self.send(ToAgent::Welcome(Welcome { heartbeat_ms: 20, ..Welcome::default() })).await;
     }
 
     pub(super) async fn send(&self, kind: ToAgent) {
