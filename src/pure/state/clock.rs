@@ -48,7 +48,9 @@ impl State {
 
     /// Returns cluster time for a new leader whose wall clock shows `wall`.
     pub fn time_of_new_term(&self, wall: Timestamp) -> Timestamp {
-        let is_doubtful = wall.since(self.clock) > MAX_PLAUSIBLE_OUTAGE;
+        // The clock says nothing before the cluster is created, nor in an outdated format, in which idle leaders may not have written.
+        let is_kept_current = self.format().check_supported().is_ok();
+        let is_doubtful = is_kept_current && wall.since(self.clock) > MAX_PLAUSIBLE_OUTAGE;
         if is_doubtful { self.clock } else { wall.max(self.clock) }
     }
 
@@ -178,6 +180,18 @@ mod tests {
     use crate::{Change, Command, Precondition, apply};
 
     const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+
+    #[test]
+    fn a_long_gap_is_doubted_only_in_a_cluster_that_keeps_its_clock_current() {
+        let wall = Timestamp::default().after(YEAR * 57);
+        let mut state = State::default();
+        assert_eq!(state.time_of_new_term(wall), wall, "no cluster yet");
+        for (format, expected) in [(Format::FIRST, wall), (Format::OLDEST, state.clock)] {
+            let cluster = swarm_domain::Cluster { format, ..crate::fixtures::cluster() };
+            state.cluster = Some(Arc::new(cluster));
+            assert_eq!(state.time_of_new_term(wall), expected, "{format:?}");
+        }
+    }
 
     fn commit_at(state: &mut State, proposed_at: Timestamp, changes: Vec<Change>) {
         let position = Position { index: state.position.index + 1, ..state.position };
