@@ -183,7 +183,7 @@ pub(super) fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, Id
 }
 
 /// The SHA-256 digest of all root certificates of a PEM text, in their order. For a single
-/// certificate it equals [`digest`].
+/// certificate it equals [`digest`](crate::authority::digest).
 pub fn trust_digest(roots_pem: &str) -> Result<[u8; 32], IdentityError> {
     let mut hasher = crypto::Hasher::new();
     for root in certificates(roots_pem)? {

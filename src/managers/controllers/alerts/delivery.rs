@@ -48,7 +48,7 @@ impl From<String> for DeliveryError {
     }
 }
 
-/// Like [`attempt_delivery`], for a caller that does not retry.
+/// Like `attempt_delivery`, for a caller that does not retry.
 pub async fn deliver_alert(env: &Env, address: &str, payload: &AlertPayload) -> Result<(), String> {
     attempt_delivery(env, address, payload).await.map_err(|error| error.message)
 }

@@ -1,5 +1,5 @@
 //! Reads a `tar` archive as the files of a volume. The `tar` crate is used only to decode single headers, because its
-//! archive reader fails on [PAX records](super::pax) with line feeds, and does not notice when an archive is truncated
+//! archive reader fails on PAX records with line feeds, and does not notice when an archive is truncated
 //! between two files.
 
 use std::collections::VecDeque;
