@@ -48,7 +48,8 @@ impl State {
 
     /// Returns cluster time for a new leader whose wall clock shows `wall`.
     pub fn time_of_new_term(&self, wall: Timestamp) -> Timestamp {
-        // The clock says nothing before the cluster is created, nor in an outdated format, in which idle leaders may not have written.
+        // The stored time proves nothing before the cluster is created, nor in an outdated format, whose idle leaders may
+        // not have written.
         let is_kept_current = self.format().check_supported().is_ok();
         let is_doubtful = is_kept_current && wall.since(self.clock) > MAX_PLAUSIBLE_OUTAGE;
         if is_doubtful { self.clock } else { wall.max(self.clock) }
