@@ -194,8 +194,12 @@ impl Lab {
             let name = lab.machine(&format!("h{host}"), host);
             run(&format!("ip netns exec {name} iptables -P FORWARD DROP"));
             for (net, vni) in (0u8..).zip(VNIS) {
+                // Linux forwards no IPv6 packet to a bridge until duplicate address detection has passed for its
+                // link-local address, which takes up to 2 s.
                 run(&format!(
-                    "ip -n {name} link add ov{vni} type bridge && ip -n {name} link set ov{vni} up \
+                    "ip -n {name} link add ov{vni} type bridge \
+                     && ip netns exec {name} sysctl -qw net.ipv6.conf.ov{vni}.accept_dad=0 \
+                     && ip -n {name} link set ov{vni} up \
                      && ip -n {name} addr add 10.{}.255.{host}/16 dev ov{vni}",
                     200 + net
                 ));
