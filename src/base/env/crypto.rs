@@ -58,9 +58,7 @@ impl EncryptionKey {
     /// Derives another key for a purpose; the derived key reveals nothing about this one.
     #[must_use]
     pub fn derive(&self, purpose: &[u8]) -> Self {
-        let mut bytes = [0; 32];
-        bytes.copy_from_slice(hmac::sign(&self.derive, purpose).as_ref());
-        Self::new(&bytes)
+        Self::new(&to_array(hmac::sign(&self.derive, purpose)))
     }
 
     /// Encrypts data to `nonce || ciphertext || tag`. Decryption needs the same `purpose`.
@@ -100,16 +98,19 @@ impl EncryptionKey {
 
 /// The SHA-256 digest of some bytes.
 pub fn digest(bytes: &[u8]) -> [u8; 32] {
-    let mut hasher = Hasher::new();
-    hasher.update(bytes);
-    hasher.finish()
+    to_array(digest::digest(&digest::SHA256, bytes))
+}
+
+/// Copies a digest or a MAC, whose algorithm gives it the length `N`.
+fn to_array<const N: usize>(output: impl AsRef<[u8]>) -> [u8; N] {
+    let mut bytes = [0; N];
+    bytes.copy_from_slice(output.as_ref());
+    bytes
 }
 
 /// The SHA-1 digest of some bytes: only for old formats that have nothing better.
 pub fn legacy_digest(bytes: &[u8]) -> [u8; 20] {
-    let mut result = [0; 20];
-    result.copy_from_slice(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref());
-    result
+    to_array(digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, bytes))
 }
 
 /// An incremental SHA-256 hasher.
@@ -138,18 +139,13 @@ impl Hasher {
 
     /// Returns the SHA-256 digest of all bytes that were added.
     pub fn finish(self) -> [u8; 32] {
-        let mut out = [0; 32];
-        out.copy_from_slice(self.context.finish().as_ref());
-        out
+        to_array(self.context.finish())
     }
 }
 
 /// HMAC-SHA-256 of a message under a key of any length.
 pub fn hmac(key: &[u8], message: &[u8]) -> [u8; 32] {
-    let key = hmac::Key::new(hmac::HMAC_SHA256, key);
-    let mut out = [0; 32];
-    out.copy_from_slice(hmac::sign(&key, message).as_ref());
-    out
+    to_array(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), message))
 }
 
 /// The HMAC of a message with an algorithm as TSIG names it (RFC 8945 §6); `None` for an unknown algorithm.

@@ -12,6 +12,7 @@ pub mod tunnel;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use super::container::null_default;
@@ -35,17 +36,7 @@ pub const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// An IPv4 subnet of a network.
 #[derive(
-    Clone,
-    Copy,
-    Debug,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    derive_more::Display,
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
 )]
 #[display("{base}/{prefix}")]
 pub struct Subnet {

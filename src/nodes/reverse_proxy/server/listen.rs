@@ -133,28 +133,8 @@ async fn handle_connection(
     }
     let trusted = settings.trusts(client);
     drop(settings);
-    let Some(tls) = tls else {
-        let http_version =
-            worker.with_timeout(HANDSHAKE_TIMEOUT, cleartext_version(&stream)).await?;
-        let (secure, at) = (false, worker.clock.instant());
-        let connection_info = ConnectionInfo {
-            client,
-            port,
-            local_ip,
-            trusted,
-            secure,
-            http_version,
-            service_call: None,
-            at,
-        };
-        return serve_http(worker, stream, connection_info).await;
-    };
-    worker.wait_for_certificates().await?;
-    let stream = worker.with_timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await?;
-    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-    let http_version = if is_http2 { HttpVersion::Http2 } else { HttpVersion::Http1 };
-    let (secure, at) = (true, worker.clock.instant());
-    let connection_info = ConnectionInfo {
+    let secure = tls.is_some();
+    let describe = move |http_version, at| ConnectionInfo {
         client,
         port,
         local_ip,
@@ -164,6 +144,17 @@ async fn handle_connection(
         service_call: None,
         at,
     };
+    let Some(tls) = tls else {
+        let http_version =
+            worker.with_timeout(HANDSHAKE_TIMEOUT, cleartext_version(&stream)).await?;
+        let connection_info = describe(http_version, worker.clock.instant());
+        return serve_http(worker, stream, connection_info).await;
+    };
+    worker.wait_for_certificates().await?;
+    let stream = worker.with_timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await?;
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+    let http_version = if is_http2 { HttpVersion::Http2 } else { HttpVersion::Http1 };
+    let connection_info = describe(http_version, worker.clock.instant());
     serve_http(worker, stream, connection_info).await
 }
 

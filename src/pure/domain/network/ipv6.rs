@@ -3,6 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 use super::Subnet;
@@ -13,17 +14,7 @@ const PREFIX_MIN: u8 = 16;
 
 /// An IPv6 subnet.
 #[derive(
-    Clone,
-    Copy,
-    Debug,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Serialize,
-    Deserialize,
-    derive_more::Display,
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
 )]
 #[display("{base}/{prefix}")]
 pub struct Subnet6 {

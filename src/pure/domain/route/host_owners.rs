@@ -9,6 +9,7 @@ use crate::Labels;
 use crate::cluster::stack_limits::flags_to_add;
 use crate::collections::{CollectMap as _, DynSort as _};
 use crate::labels::ROUTE_SHARE;
+use crate::text::pattern::regex_escape;
 
 /// The name that stands for all hosts that a rule can match without naming them, such as by a regular expression.
 pub(super) const ANY_HOST: &str = "*";
@@ -229,7 +230,7 @@ impl<'a> HostNameOwners<'a> {
     fn allowed_hosts(&self, service: &RoutedService<'_>, host: &str, denied: &[&str]) -> RouteRule {
         let domains = &service.origin.domains;
         let whole = if host == ANY_HOST && !domains.is_empty() {
-            let domains: Vec<_> = domains.iter().map(|it| rule::escaped(it)).collect();
+            let domains: Vec<_> = domains.iter().map(|it| regex_escape(it)).collect();
             RouteRule::HostRegexp(format!(r"(?:^|\.)(?:{})$", domains.join("|")))
         } else {
             RouteRule::Host(host.to_owned())

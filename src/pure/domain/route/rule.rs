@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use super::RouteRule;
+use crate::text::pattern::regex_escape;
 
 /// The maximum nesting of parentheses and `!`. Rules come from users, and JSON with more than 128 levels cannot be
 /// parsed.
@@ -46,18 +47,6 @@ pub fn pattern(text: String) -> Result<String, String> {
             "{text} is not a regular expression in Go's syntax, which has no (?=…) or (?!…)"
         )),
     }
-}
-
-/// Escapes all regular expression metacharacters in a text.
-pub(super) fn escaped(text: &str) -> String {
-    let mut pattern = String::with_capacity(text.len());
-    for c in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(c) {
-            pattern.push('\\');
-        }
-        pattern.push(c);
-    }
-    pattern
 }
 
 fn excerpt(text: &str) -> String {
@@ -270,11 +259,11 @@ fn template(text: &str, rest: &str, end: &str) -> Option<String> {
         if !name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_') {
             return None;
         }
-        pattern += &format!("{}(?:{expression})", escaped(before));
+        pattern += &format!("{}(?:{expression})", regex_escape(before));
         left = &inner[close + 1..];
         found = true;
     }
-    found.then(|| pattern + &escaped(left) + end)
+    found.then(|| pattern + &regex_escape(left) + end)
 }
 
 #[cfg(test)]

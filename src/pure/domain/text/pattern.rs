@@ -22,17 +22,22 @@ pub struct SearchPattern {
 #[error("{0}")]
 pub struct InvalidSearchPattern(String);
 
+/// Escapes all regular expression metacharacters in `text`.
+pub fn regex_escape(text: &str) -> String {
+    let mut pattern = String::with_capacity(text.len());
+    for c in text.chars() {
+        if r"\.+*?()|[]{}^$".contains(c) {
+            pattern.push('\\');
+        }
+        pattern.push(c);
+    }
+    pattern
+}
+
 impl SearchPattern {
     /// Creates the pattern that finds a plain text, ignoring case.
     pub fn case_insensitive_literal(text: &str) -> Result<Self, InvalidSearchPattern> {
-        let mut pattern = "(?i)".to_owned();
-        for character in text.chars() {
-            if r"\.+*?()|[]{}^$".contains(character) {
-                pattern.push('\\');
-            }
-            pattern.push(character);
-        }
-        pattern.parse()
+        format!("(?i){}", regex_escape(text)).parse()
     }
 
     /// The pattern as the user wrote it.

@@ -1,8 +1,10 @@
 //! Converts the filters of an `HTTPRoute` to middlewares.
 
+use swarm_domain::text::pattern::regex_escape;
+
 use super::super::object::KubeObject;
 use super::super::workload::Workload;
-use super::model::{PathMatch, RouteMiddleware, regex_escape};
+use super::model::{PathMatch, RouteMiddleware};
 use super::{RouteContext, middleware};
 use crate::fields::YamlMappingReader;
 use crate::unconverted::routes as unconverted;

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use swarm_domain::route::checked_pattern;
+use swarm_domain::text::pattern::regex_escape;
 
 use super::super::object::KubeObject;
 use super::annotations::nginx_annotation;
-use super::model::{PathMatch, RouteMiddleware, regex_escape};
+use super::model::{PathMatch, RouteMiddleware};
 use crate::fields::YamlMappingReader;
 
 /// The characters that are common in regular expressions and rare in literal paths.

@@ -2,6 +2,7 @@
 
 use swarm_domain::Labels;
 use swarm_domain::route::writer::RouteSettings;
+use swarm_domain::text::pattern::regex_escape;
 
 use super::limits::RouteLimits;
 
@@ -163,18 +164,6 @@ pub(super) fn quoted(text: &str) -> String {
         return format!("`{text}`");
     }
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
-}
-
-/// Escapes all regular expression metacharacters in `text`.
-pub(super) fn regex_escape(text: &str) -> String {
-    let mut pattern = String::with_capacity(text.len());
-    for c in text.chars() {
-        if r"\.+*?()|[]{}^$".contains(c) {
-            pattern.push('\\');
-        }
-        pattern.push(c);
-    }
-    pattern
 }
 
 #[cfg(test)]
