@@ -1,4 +1,7 @@
 //! The use cases for cluster volumes. They change only the records; `reconciler` calls the CSI plugins.
+//!
+//! Removing a volume or snapshot that the plugin has not created yet cancels the creation. Its record stays until the plugin
+//! responds, and a CSI call times out after 2 minutes.
 
 pub(super) mod admission;
 pub mod adoption;

@@ -2,6 +2,9 @@
 //!
 //! Copies that need the same container share one pause, which ends with the last of them. The runtime also ends it if the
 //! daemon dies or hangs, so a copy checks after reading that its containers are still paused.
+//!
+//! The containers then resume within 5 s. A copy fails if, during the pause, a container is stopped or unpaused, or a process of
+//! the host changes a file. The bandwidth limit does not apply during the pause.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

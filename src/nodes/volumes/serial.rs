@@ -4,6 +4,9 @@
 //! a lower serial than theirs shows that the standby copy is newer. The file lies beside the volume's files, as the lineage does.
 //!
 //! The standby node stores the serial too. If the snapshot includes the only manager, that node tells it what it has forgotten.
+//!
+//! Until that node connects, the service runs on the older data, and what it writes meanwhile stays in the superseded copy. If
+//! the volume cannot fail over, the service waits, and the alarm `data-blocked` offers both copies.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -64,7 +64,7 @@ impl Shop {
 
     /// Runs the commands of a block. The lines below a command must be in its output.
     fn paste(&self, block: &str) {
-        for step in block.split("# ").skip(1) {
+        for step in block.split("$ ").skip(1) {
             let (line, expected) = step.split_once('\n').unwrap();
             let output = self.run(line);
             assert!(expected.lines().all(|it| output.contains(it)), "{line}: {output}");

@@ -1,6 +1,10 @@
 //! Adopts a volume that a CSI plugin has already, and forgets a cluster volume. Neither changes the volume's data.
 //!
 //! The plugin is asked before anything is recorded, so a failed adoption leaves nothing to remove.
+//!
+//! The adoption is refused if another cluster volume has the ID, and warns if the plugin cannot validate it. It needs a topology
+//! if the plugin reports topologies. The size is only recorded. `volume rm --keep-data` needs a volume without services and
+//! snapshots, and waits for its detach unless it is forced.
 
 use std::sync::Arc;
 use std::time::Duration;

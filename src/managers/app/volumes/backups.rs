@@ -1,4 +1,7 @@
 //! Backups and snapshots of volumes. Nodes perform them, at locations that the policy permits.
+//!
+//! A backup by hand without a destination takes the location, the keys, the dump command and the hooks from the volume's labels,
+//! but not the retention. If the labels ask for encryption, it is refused unless the request has a passphrase.
 
 use bytes::Bytes;
 use swarm_dispatcher::BackupOptions;

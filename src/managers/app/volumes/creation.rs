@@ -3,6 +3,9 @@
 //! A volume whose data is stored outside the nodes, such as an NFS share, is created on all of them, because an engine
 //! that lacks it would give a task an empty local volume. Any other volume is created on one node. If the user names that
 //! node, a volume claim makes the services that mount the volume run there.
+//!
+//! Otherwise it is created on the manager that gets the request, and binds no service while it is empty. Options that expose a
+//! host path must be allowed by the policy, like a bind mount. `docker volume create` needs an admin, and reaches one engine.
 
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! Keeps the record of a restore in the state while it runs, and finishes the restores whose manager was interrupted.
+//!
+//! A restore is given up if its node stays away for 15 minutes, if the volume has moved, or after a day. A request's passphrase
+//! is only in the memory of the node's daemon. A user's own load command is repeated only if a snapshot precedes it.
 
 use std::sync::Arc;
 use std::time::Duration;

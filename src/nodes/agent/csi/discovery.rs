@@ -1,4 +1,8 @@
 //! Finds the node's CSI plugins, in its settings and among the engine's managed plugins, and keeps the report on them up to date.
+//!
+//! An entry in the settings takes precedence over a managed plugin of the same name. While a managed plugin is disabled or
+//! removed, running tasks keep their volumes, new tasks wait, and the volumes cannot leave the node. The engine itself disables a
+//! plugin that needs more than about 10 s to start. Services may mount neither the plugin's directory nor `/run/swarm-csi`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -3,6 +3,9 @@
 //!
 //! A node whose journal hangs for long sends no heartbeats, so they cannot ask it to stop its writers. If the disk of a volume
 //! has failed too, it lets its volume leases expire instead.
+//!
+//! A probe writes one byte every 5 s, outside the volume's files. A disk is full below 1 MiB of free space, or below 64 MiB once
+//! the service has ended. A volume leaves a full disk only for a standby node that is not short of space itself.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};

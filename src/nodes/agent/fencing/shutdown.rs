@@ -3,6 +3,9 @@
 //! Before its host shuts down, a node that takes part in a volume lease reports that. It then gets no more tasks, and the
 //! leader withdraws its standby copies. It stops the writers of its own volumes with failover, and waits until the leader has
 //! copied their last writes (`state/volumes/failover/handover`).
+//!
+//! It waits for up to 45 s beyond the tasks' grace periods. A shutdown of the standby host does not interrupt the service, even
+//! if that host is the only manager.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Checks the type of the source of a bind mount, and creates a missing one on request. All functions block.
+//!
+//! A new path is owned by root, with mode 0755 for a directory and 0644 for a file. Creating it writes to the host. So a
+//! read-only mount may do that only outside system directories, if the cluster's policy permits mounts of every path, and if the
+//! node's own policy permits writing there.
 
 use std::fs::{self, File, FileType, Permissions};
 use std::io;

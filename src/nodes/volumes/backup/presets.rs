@@ -2,6 +2,15 @@
 //!
 //! A script loads the whole dump beside the live data and only then switches to it, so it may be killed, or lose its input, at
 //! any time. A dump's first bytes tell which preset loads it. Later releases must load the dumps that these scripts write.
+//!
+//! The next load removes the temporary databases (`swarm_new_…`, `swarm_old_…`) of an interrupted one. The dump's main database
+//! gets the target's name for it, unless the dump has a database of that name too. Besides the password, the scripts read the
+//! images' variables for the user and the database, and `REDISCLI_AUTH` or `VALKEYCLI_AUTH`.
+//!
+//! The preset `postgres` creates missing roles with the passwords from the dump. It loads with `public` on the search path,
+//! because constraints and indexes often use functions that rely on that. It does not dump `ALTER SYSTEM`, `ALTER ROLE ALL` or
+//! `GRANT … ON PARAMETER`. The preset `mysql` fails on a line break in a database's name. The dump of `redis` passes through the
+//! container's `/tmp`, or `/dev/shm` if that is read-only. During its switch, the server refuses writes, and briefly reads.
 
 use swarm_domain::backup::preset::DatabasePreset;
 

@@ -1,5 +1,9 @@
 //! Scheduled backups of the volumes that are in use on this node. A volume's labels give the schedule and the
 //! destination, so the node needs no manager for backups; it only reports their state.
+//!
+//! A new volume, or a new data set of one, is backed up at once. A node runs one backup at a time, but starts the next beside one
+//! that takes longer than a minute. A backup waits for a running backup or load of the same volume, and a load waits up to 10
+//! minutes for a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

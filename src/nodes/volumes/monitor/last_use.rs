@@ -2,6 +2,8 @@
 //!
 //! Each change of a reported time causes an entry in the Raft log. A volume that is in use therefore reports a full hour in
 //! the future, and gets its exact time when the use ends.
+//!
+//! For a volume without a running task, only the first 1,000 files are examined.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::os::unix::fs::MetadataExt as _;

@@ -2,6 +2,10 @@
 //!
 //! A result is stored beside its backup, where it outlives this node, and in a state file, from which the node reports it. No
 //! test holds a lock of its volume, so backups and restores never wait for one.
+//!
+//! A backup that is made during a test of its volume gets none. A wrong passphrase changes no result, and damage at the start of
+//! an encrypted backup looks the same, unless that backup has passed before. A restore warns if it chooses a backup that has
+//! failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,14 @@
 //! The throwaway server of a restore test: starts it if the node has room, loads the dump, and gives up before it does harm.
 //!
 //! Only a damaged backup, or a load that the server refuses, fails a test. Any other error says nothing about the backup.
+//!
+//! Sockets are left out of its mounts, because one could lead to the live server: a directory is empty if it has a socket, if it
+//! is writable and below `/run` or `/tmp`, or if it has more than 200,000 files. The service's own name leads to the throwaway
+//! server.
+//!
+//! It has idle priority, or the lowest weight before Linux 5.15, and the lowest I/O weight, which needs a scheduler such as BFQ.
+//! The daemon reads and decompresses the backup at its own priority. The server gets at most the service's memory limit, and no
+//! swap. A tenth of the disk stays free, at most 10 GiB.
 
 use std::net::SocketAddr;
 use std::path::Path;

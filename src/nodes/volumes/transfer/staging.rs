@@ -3,6 +3,8 @@
 //! An update is written into a staging directory next to the volume's files. Once the managers have committed it, the two
 //! directories are exchanged atomically. The next update then starts from the version before. Each directory's marker file
 //! tells which version it has.
+//!
+//! The exchange needs a file system with `RENAME_EXCHANGE`. The second directory stays after `volume copy --every 0`.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,7 @@
 //! Backup retention: keeps the newest backup of each of the last hours, days, weeks, months and years.
+//!
+//! Only backups of one data set and one kind, files or dump, are counted together. A cache has no data set, so its backups are
+//! counted for each node.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;

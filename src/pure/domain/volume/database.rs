@@ -1,4 +1,7 @@
 //! The major version of the database that keeps its files in a volume, and which servers can open those files.
+//!
+//! The version comes from the tag of an image named `postgres`, `postgis`, `pgvector`, `timescaledb`, `mysql`, `mariadb` or
+//! `redis`. A restore also checks the `PG_VERSION` files in a backup or snapshot, while the service has a task on that host.
 
 use std::fmt;
 use std::path::Path;

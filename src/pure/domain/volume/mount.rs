@@ -1,4 +1,7 @@
 //! Volume affinity: how strongly a service's mounts bind its tasks to the nodes that hold the volumes.
+//!
+//! A path that suggests a cache is ignored if the data seems to matter: the volume has scheduled backups, another service keeps
+//! data in it, it is a claim of a Kubernetes manifest, or the service runs at most once.
 
 use std::collections::BTreeSet;
 

@@ -4,6 +4,11 @@
 //! blocks when the network returns. So the volume waits for the node to confirm the unmount, unless the plugin's detach ends
 //! the node's access (fencing). CSI has no capability that says so, and some plugins announce a detach that does nothing:
 //! only an admin can declare it.
+//!
+//! A declaration is refused, or ignored, for a plugin without `PUBLISH_UNPUBLISH_VOLUME`. It also applies to running tasks, but
+//! not on a node that is already lost. A volume does not leave a node whose daemon was stopped on purpose, because its container
+//! keeps running. A node does not stop a task whose successor could not start (`successors`), nor one whose volume several nodes
+//! may use at once: all tasks with the sharing `readonly` or `all`, and the readers with `onewriter`.
 
 use swarm_domain::Node;
 use swarm_domain::cluster_volume::spec::{VolumeAvailability, VolumeUsage};

@@ -3,6 +3,11 @@
 //!
 //! The volumes of a [`VolumeGroup`] have their standby copies on one node and of one point in time, and fail over together.
 //! The decision moves only the data. The planner's fence (`planner/nodes/fence`) also holds back the next task of each slot.
+//!
+//! A copy does not age while the service is stopped, while its disk accepts no writes, or during a power failure of the whole
+//! cluster from which its host does not return. A program that confirms writes before it flushes them goes on doing so while its
+//! disk hangs, so the reported loss lasts until the service was stopped. `volume inspect` shows the bound of a loss as
+//! `Failover.MaxMissingSeconds`.
 
 mod attempts;
 mod fencing;

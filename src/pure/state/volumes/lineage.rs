@@ -3,6 +3,10 @@
 //! A backup lacks the failovers, moves and choices that came after it. So a claim from before a restore is uncertain until every
 //! host has reported its volumes, and any claim is while another copy has a later lineage. Nothing starts on, is copied from or
 //! is removed because of an uncertain claim. A user's choice gives the claim a later time, and thereby ends the uncertainty.
+//!
+//! A running task is not stopped merely because a host has not reported. If a newer copy turns up, a task that was created before
+//! that copy became current works on outdated data, and is stopped. A later task keeps running, because both copies may then have
+//! writes that the other lacks.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

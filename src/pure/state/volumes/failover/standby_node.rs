@@ -1,4 +1,7 @@
 //! Chooses the node that keeps the standby copies of a group of volumes.
+//!
+//! Another node is chosen if this one is drained, removed or down for longer than the maximum age, if its disk hangs or fails, or
+//! if it keeps failing to take updates.
 
 use std::sync::Arc;
 
