@@ -4,6 +4,9 @@
 //! A condition must hold for a while before its alert fires, and be absent for as long before the alert resolves. The
 //! leader tracks since when each condition holds ([`AlertEvaluator`]); firing alerts are replicated, so that a new leader
 //! does not notify users twice.
+//!
+//! A node is unhealthy if it is unreachable, is degraded or reports an alarm. A service is unhealthy if it lacks tasks or is in
+//! a crash loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

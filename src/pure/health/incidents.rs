@@ -2,6 +2,11 @@
 //!
 //! An incident is a problem of the health report, or a failed deployment. Incidents are replicated, so that a new leader
 //! repeats none. Only the delays before a beginning or an end are in the leader's memory.
+//!
+//! A problem is reported after the alert's delay, and is over once it has been gone for as long. A failing route and a failed
+//! deployment are reported at once. A failed deployment is over when the next one succeeds, or once the stack's services work. A
+//! failed commit or an automatic rollback is over when the next one succeeds. A lost node's incident covers the services that it
+//! affects.
 
 mod deploy_effects;
 mod deploys;

@@ -1,4 +1,7 @@
 //! The health report that accompanies each message of the dashboard's stream.
+//!
+//! It is the report of `swarm status` for the caller's account, and decides all colours. An object is red or amber exactly if a
+//! problem concerns it, blue while it changes, and grey if it does no work. Usage and failed requests do not change its colour.
 
 use std::collections::BTreeMap;
 

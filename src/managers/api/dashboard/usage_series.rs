@@ -1,4 +1,7 @@
 //! `GET /x/v1/usage/series`: the usage of one service, task or node over time, for charts.
+//!
+//! The `range` is from `1m` to `24h`. A series has up to 300 steps: of 10 seconds for up to 15 minutes, and of whole minutes
+//! otherwise.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

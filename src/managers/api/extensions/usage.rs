@@ -1,4 +1,6 @@
 //! `GET /x/v1/usage`: the current or historical resource usage of nodes and tasks, queried from the nodes on demand.
+//!
+//! The parameters `service`, `since` (Unix time) and `step` (seconds; by default about 60 samples) are optional.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,6 +3,9 @@
 //! Counters come from `env::Metrics`; gauges are computed on request from the state that this node
 //! has. No label names a task or container, and services are labels only up to a limit, so that the
 //! number of series stays small.
+//!
+//! A node has series for the first 200 services by name, and the first 200 pairs of a route and a service. While its proxy gets
+//! requests, the series of a removed route or service end within ten minutes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

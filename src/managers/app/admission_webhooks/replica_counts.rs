@@ -1,6 +1,8 @@
 //! The replica counts that a change permits without storing them in a spec: those of an autoscaled service.
 //!
 //! The autoscaler asks no webhook, so the webhooks review its limits whenever the limits or the spec change.
+//!
+//! Each count is sent as a `Spec` with `Mutable: false`. The limits include those of all schedules.
 
 use std::collections::BTreeSet;
 

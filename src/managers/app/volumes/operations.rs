@@ -1,5 +1,8 @@
 //! Tracks the volume operations that users request, so that other clients see their progress, and the audit log gets their
 //! outcome.
+//!
+//! A manager keeps the last ten operations on each volume until it restarts. A move or restore that goes on after such a restart
+//! is still listed, without its byte count.
 
 use swarm_dispatcher::{DumpOutputChunk, VolumeCopyPassKind, VolumeOperationRegistry};
 use swarm_domain::access::audit::AuditEvent;

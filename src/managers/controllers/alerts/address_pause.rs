@@ -1,4 +1,8 @@
 //! Decides for how long an address gets no message at all, after a refusal that would meet every message alike.
+//!
+//! Status 429 pauses for its `Retry-After`, at most a day, and counts as a failure once the wait exceeds 10 minutes in total.
+//! Status 404 or 410, and any other error with `Retry-After`, count as failures at once. Their pauses, like that of a 429
+//! without the header, grow from 5 seconds to an hour.
 
 use std::time::Duration;
 

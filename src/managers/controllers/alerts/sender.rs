@@ -2,6 +2,9 @@
 //!
 //! Each alert sends one message at a time, and waits for no other alert. Each message has its own backoff, so that one which
 //! the receiver refuses does not hold back the next. A rate limit or an unknown address holds back all messages of the alert.
+//!
+//! A message's backoff grows from 5 seconds to 5 minutes. If a problem ends before its message is delivered, one message says
+//! both. The alarm `alert-undelivered` ends with the next accepted message or test, or with a new address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

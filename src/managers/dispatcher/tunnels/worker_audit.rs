@@ -1,4 +1,6 @@
 //! Records what containers have asked of a worker's engine. A worker has no audit log of its own.
+//!
+//! A record gets the time of its arrival. Up to 1,000 wait in the worker's memory, and further ones go to its daemon's log.
 
 use std::time::Duration;
 

@@ -8,6 +8,9 @@
 //!
 //! A role gives the main container a socket at the default path, so such a mount is removed from the spec. All other mounts of
 //! the socket stay, and the node exchanges their source when it creates the container.
+//!
+//! That holds at any path, and in sidecars, init containers and one-off tasks. A change of the cluster's setting leaves running
+//! tasks as they are: a role applies from a service's next update, `node` and `engine` to each task that starts later.
 
 use std::path::{Path, PathBuf};
 

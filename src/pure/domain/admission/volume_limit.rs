@@ -3,6 +3,9 @@
 //! The engine mounts an existing volume with the options that it was created with, so a plain name can stand for any path
 //! of the host. Managers cannot know every volume. They record with each spec version what its author was allowed to
 //! mount, and the node compares that with the real volume before it creates a container.
+//!
+//! So a wider policy counts for a service only after an admin has updated it. A mount that a deployer added may not stand for
+//! any host path.
 
 use std::collections::BTreeMap;
 

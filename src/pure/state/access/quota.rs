@@ -3,6 +3,10 @@
 //!
 //! A service counts with the most tasks that its settings permit, so that autoscaling, canaries and cron jobs never exceed
 //! a quota later.
+//!
+//! If an update lowers a reservation, the former one counts until all tasks have been replaced. Sidecars count too. A stack
+//! above its quota can still make changes that need no more resources. Changes that arrive at several managers at once can
+//! exceed a quota by at most one change per manager.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

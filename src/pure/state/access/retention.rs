@@ -5,6 +5,9 @@
 //!
 //! A shorter retention from before the admin's can remain in another service, in a task that an update has not reached, or in the
 //! version to which a failed update returns. Nodes do not get it.
+//!
+//! A backup that a deployer makes by hand expires like the others, but displaces none of them. An empty file `NAME.deployer`
+//! marks it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

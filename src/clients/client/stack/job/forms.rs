@@ -1,4 +1,7 @@
 //! Turns the values of a dashboard form into edited stack files, and plans their deployment. It changes nothing.
+//!
+//! A form keeps the file's comments, order and style. A setting that services share through a YAML anchor is copied, so that
+//! only the chosen service changes. External volumes, and routes that services share through `extends`, need the editor.
 
 mod backup;
 mod database;

@@ -1,5 +1,9 @@
 //! Audit events for requests that do not change the state: exec, attach and cp, port-forwards, operations on the data
 //! of volumes, requests to engines, and reads of logs, join tokens and the unlock key.
+//!
+//! If an account reads the same object from the same address again, at most one record is written in ten minutes. A volume
+//! operation has a record `begun` and a second one with its outcome, which is missing if the manager stops in between. Docker's
+//! `GET /swarm` returns the join tokens to admins, so it counts as a read of them, unless it has `?omit-join-tokens=true`.
 
 use http::{Method, Uri};
 use swarm_api_types::membership::OMIT_JOIN_TOKENS;

@@ -1,5 +1,8 @@
 //! Requests from containers that have the node's socket. As in Docker Swarm, they reach the cluster's objects, but no other
 //! node's containers, volumes or images: people put filters before this socket that rely on it.
+//!
+//! Refused are `/api/containers`, other nodes' engines and images, terminals, one-off tasks, port forwarding, and operations on
+//! the nodes' volumes. The cluster's setting `--worker-reads` does not apply to this socket.
 
 use std::sync::Arc;
 

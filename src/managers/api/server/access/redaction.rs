@@ -1,5 +1,8 @@
 //! Redacts from responses what an account may not see: objects of other stacks, values of environment variables, driver
 //! options, config data, credentials in labels and join tokens.
+//!
+//! In the error messages of tasks, passwords in mount options and URLs are hidden. Any other value is hidden only if its name
+//! suggests a credential.
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};

@@ -1,5 +1,7 @@
 //! A cache of the discovery documents and signing keys of OIDC issuers, fetched on demand, and token verification with
 //! them.
+//!
+//! A token's issuer and audience must match exactly. New signing keys of an issuer take up to a minute to be accepted.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

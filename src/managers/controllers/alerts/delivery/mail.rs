@@ -1,4 +1,6 @@
 //! Sends a message as plain-text mail over SMTP.
+//!
+//! The login is PLAIN or LOGIN, and `from` defaults to the user name. Mail does not use the daemon's HTTP proxy.
 
 use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};

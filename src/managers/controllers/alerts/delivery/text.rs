@@ -1,4 +1,6 @@
 //! The title and the body of a message as plain text, within a receiver's size limit.
+//!
+//! A longer message loses whole lines; of a log, the oldest.
 
 use swarm_domain::cluster::notification::{Notification, NotificationItem};
 use swarm_domain::text::printable::printable_line;

@@ -1,4 +1,7 @@
 //! The form that adds a database of `docs/examples` to a stack, and connects services to it.
+//!
+//! A client that already has one of the database's variables keeps its own, and gets the password as the file
+//! `/run/secrets/NAME-password`.
 
 use std::collections::BTreeSet;
 
