@@ -6,6 +6,9 @@
 //! | a socket file, so the next daemon continues with it | [`HelperSupervisor`] | overlay helpers, lease watchdog, API relay |
 //!
 //! Both exchange lines of JSON ([`JsonChannel`]). The callers decide only when a process is needed, and what to tell it.
+//!
+//! If the state and run directories are removed from a node that has not left, the DNS fallback exits within a second, and the
+//! lease watchdog within 30 s. The others may run until a reboot.
 
 mod channel;
 mod child;

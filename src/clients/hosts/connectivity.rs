@@ -1,4 +1,6 @@
 //! The network checks of `swarm node add`: the ports between the hosts, and after the join the network between their tasks.
+//!
+//! The network between tasks is tested between the new hosts and up to ten other nodes.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -7,6 +7,13 @@
 //! | for the engine | nothing: the daemon authorizes and audits it, and redirects the relay to the engine |
 //! | a read | it is repeated; events and the logs of services are resumed (`resumption`) |
 //! | a change | a stopping daemon finishes it first (`change_lock`); after a crash it fails, and is never repeated |
+//!
+//! A stopping daemon waits 4 s for changes in flight. A new request waits for a leader until 15 s after the daemon's start, and
+//! with a role on a worker 30 s for a manager.
+//!
+//! An event stream ends if events may be missing: the engine keeps only its last 256, and a manager those since its last
+//! snapshot. Alarms are not replayed, nor are the events of an engine that has restarted too. An exec session through a role ends
+//! with the daemon, as do the streams below `/x/v1`, and a response of unknown length that is just being sent.
 
 mod change_lock;
 mod deferred_body;

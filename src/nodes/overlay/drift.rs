@@ -2,6 +2,9 @@
 //!
 //! The overlay's own changes are announced too. Those of tasks match the desired state, and the others cause one more
 //! reconciliation, which changes nothing.
+//!
+//! Announced changes are repaired within 2 s. The kernel announces neither the rules of `iptables-legacy` nor most sysctls, so
+//! those take up to 30 s. A task whose network interface was removed is replaced.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,4 +1,7 @@
 //! Reads the values of secrets and the registry credentials from Docker Swarm, whose API returns neither.
+//!
+//! A short task mounts the secrets, and they are read from its memory. They stay in the managers' memory, in
+//! `/run/swarm-migration`, until the new cluster has them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Records which ports and names answer in Docker Swarm, and finds those that no longer do.
+//!
+//! Names are tested only on hosts with `nsenter`, `unshare` and glibc's `getent`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;

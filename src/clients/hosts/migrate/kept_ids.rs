@@ -1,4 +1,8 @@
 //! The IDs that the objects of Docker Swarm keep in the new cluster.
+//!
+//! The cluster, its nodes, services, overlay networks, secrets, configs and cluster volumes keep theirs, also on the way back. So
+//! constraints on `node.id`, names with `{{.Node.ID}}`, and the IDs that panels have stored stay valid. Tasks and the networks
+//! `ingress`, `host` and `bridge` do not.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! Decides from the state of Docker Swarm what the new cluster gets, and what prevents the migration.
+//!
+//! The cluster keeps its labels, task history limit, heartbeat period, certificate lifetime, autolock, and the free parts of its
+//! address pools. Services keep their virtual IPs, image digests, and the ports that Docker Swarm chose.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Finds the node and the state of each replica in the tasks of Docker Swarm.
+//!
+//! Only tasks tell where a service's volume is. A replica that only reads a volume may move to the node of the service that
+//! writes it.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,4 +1,7 @@
 //! Takes standalone containers from the overlay networks of one cluster to those of the other.
+//!
+//! A container that was created in an overlay network refers to it for ever, and the engine would not start it without that
+//! network. So an empty `--config-only` network of that name stays in the engine.
 
 use std::net::Ipv4Addr;
 

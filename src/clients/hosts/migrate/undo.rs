@@ -1,4 +1,7 @@
 //! `swarm migrate --undo`: makes the hosts leave the new cluster, and brings Docker Swarm back from its saved state.
+//!
+//! That state is in `swarm-before-migration`, in the engine's root directory. Afterwards `docker service rollback` has no
+//! previous version, and Docker Swarm gives a task any free cluster volume of its group, as at every restart.
 
 use anyhow::{Context as _, anyhow, bail};
 use swarm_client::filters::FilterArgs;

@@ -1,6 +1,8 @@
 //! Gives new objects the IDs that they had in Docker Swarm, which other programs have stored.
 //!
 //! Only admins choose IDs, since specs, certificates and the names of volumes may refer to one that is not in use.
+//!
+//! The join token of an imported node ends when the node connects or is removed, or when the worker token is rotated.
 
 use std::str::FromStr;
 use std::sync::Arc;

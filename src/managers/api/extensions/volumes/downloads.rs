@@ -1,4 +1,6 @@
 //! Downloads of backups: as progress events for the command line, and as a file for a browser.
+//!
+//! A ticket works once, for the same account and manager, until two minutes after the phase `sending` begins.
 
 use axum::body::Body;
 use axum::extract::{Path, State};
