@@ -9,6 +9,10 @@
 //!
 //! If the state and run directories are removed from a node that has not left, the DNS fallback exits within a second, and the
 //! lease watchdog within 30 s. The others may run until a reboot.
+//!
+//! The overlay helpers (the IPv6 proxy, the NAT relay and the userspace tunnel) are replaced about 1 s after an exit. One that
+//! hangs is replaced after about 3 s if a signal has stopped it, and otherwise at the next full check of the network. Other
+//! nodes can take 15 s to reconnect to a new tunnel or relay. The lease watchdog is replaced within 3 s.
 
 mod channel;
 mod child;

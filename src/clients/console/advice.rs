@@ -2,6 +2,9 @@
 //!
 //! A command that the user may run gets the flags that selected the daemon: without them, it would act on the user's default
 //! cluster. Any other command is marked with the role that it needs.
+//!
+//! Commands that are meant for another host get no flags. Tables, JSON, `docker` and the dashboard show neither flags nor
+//! marks.
 
 mod access;
 

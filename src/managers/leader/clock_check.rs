@@ -1,5 +1,10 @@
 //! Decides when cluster time is wrong: the leader's wall clock differs from it, and most nodes' clocks agree with the leader's.
 //! This module does no I/O.
+//!
+//! Cluster time follows a forward jump of over a second once most nodes have agreed for a minute, or after ten minutes. For a
+//! jump of over 30 days, an only node waits an hour, and a leader without agreement a day. A clock that is over 5 s behind sets
+//! cluster time back only with agreement. Clocks are compared twice a minute, so a correction takes up to two and a half
+//! minutes.
 
 use std::time::Duration;
 

@@ -3,6 +3,11 @@
 //! Raft cannot notice that without a second member, but the nodes can: each connects with the position of its assignments
 //! (`sent_positions`). The finding is kept in a file beside the log (`recorder`), and so lasts until a recovery or a restore
 //! starts a new directory.
+//!
+//! An outdated manager still accepts changes that revoke access or remove a node. The detection has limits. A node knows only
+//! the changes that concern its tasks and networks. After a snapshot with the machine's memory, the manager does not wait for
+//! its nodes, and the changes that it makes in the first 2 s can hide as many lost ones. On a full disk, a second restart can
+//! lose the finding.
 
 mod recorder;
 mod sent_positions;

@@ -1,4 +1,8 @@
 //! Waits for the signals that stop the daemon, detects whether the whole host is shutting down, and makes systemd wait then.
+//!
+//! A shutdown waits until each task has stopped or used up its grace period, dependents first. systemd forces it after 30
+//! minutes. The deadline of a fenced task still applies: if its dependents take over 20 s to stop, it loses some of its grace
+//! period.
 
 use std::path::Path;
 use std::time::Duration;

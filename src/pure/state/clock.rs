@@ -1,4 +1,7 @@
 //! Cluster time at the start of a term, and setting it back (docs/contributing/decisions.md#cluster-time).
+//!
+//! The dates that were recorded while cluster time was ahead are set back with it, except those of audit records. Timers keep
+//! the time that they had left. After a step back of over three hours, cron jobs follow the new time at once.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,6 +3,11 @@
 //! The managers mark the endpoints of nodes that they do not hear as suspect, which is only a hint. New connections go to the
 //! tasks that are most likely to respond, however unlikely that is; resetting open ones needs more evidence. DNS, load balancing
 //! and the reverse proxy all use the result. This module does no I/O.
+//!
+//! A TCP connection that still waits for a silent host goes to another task with its next attempt. A task that responds again
+//! is used within about a second. If none of several other hosts responds, the fault may be this node's own: it prefers its own
+//! tasks, and resets no connection. While another node's daemon hangs, probes show that one of its tasks has ended, but not
+//! that it has turned unhealthy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,6 +3,8 @@
 //!
 //! The managers start no successor while a node reports a suspension. So it takes effect only after they have committed that
 //! report, and is reported until it has ended.
+//!
+//! If no leader records the stop of the daemon within 15 s, the tasks are fenced as if the daemon had been killed.
 
 use std::time::Duration;
 

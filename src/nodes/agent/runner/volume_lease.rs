@@ -2,6 +2,9 @@
 //!
 //! A paused task that has no successor loses nothing but time. It never gets a stop signal: to handle that, it would have to
 //! run, perhaps beside its successor. The task's status records the pause, so that a restarted agent knows of it.
+//!
+//! If the node reaches a leader again, but for 5 s still not the standby node, the task is killed. It is then restarted on this
+//! node, unless the volume has failed over meanwhile.
 
 use std::time::Duration;
 

@@ -5,6 +5,9 @@
 //! cluster state is updated to the record. So a crash in between, or unreachable managers, only delay the change.
 //! `address` decides which address replaces the old one. A public address of one-to-one NAT cannot be observed on the host,
 //! so only the user changes it.
+//!
+//! `swarm node advertise` fails if the cluster has not recorded the address after 10 s. If the node reaches no leader, it only
+//! warns, and the address is recorded later.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -3,6 +3,13 @@
 //! A manager without a leader closes its agents' sessions before their leases expire. A node is declared down only after
 //! its agent has had time to find another manager. A new leader waits longer than both of these periods before it
 //! declares nodes down.
+//!
+//! | nodes | heartbeat period | a silent node is down after | time to reconnect |
+//! |---|---|---|---|
+//! | up to 250 | 256 ms | 2.2 s | 10 s |
+//! | up to 500 | 512 ms | 3.4 s | 12 s |
+//! | up to 2,500 | 1,024 ms | 5.8 s | 16 s |
+//! | more | 3,072 ms | 15 s | 25 s |
 
 use std::time::Duration;
 

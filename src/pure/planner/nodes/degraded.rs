@@ -2,6 +2,9 @@
 //!
 //! A task that the node cannot start goes to another node. One that serves is not stopped for an update if its successor
 //! might not start.
+//!
+//! On a node with a shortage, that is a task that mounts a volume, belongs to a global service, or has no healthy node to go
+//! to. A `swarm.once` task goes elsewhere only after its node has confirmed that it never started.
 
 use std::sync::Arc;
 use std::time::Duration;

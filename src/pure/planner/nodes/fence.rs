@@ -5,6 +5,10 @@
 //! stops them if the node has suspended fencing for a stop of its daemon: then only the node's return, its removal or the
 //! task's end lets a successor start. The same holds for the writer of a local volume, unless its standby node is known to
 //! renew its lease no more (`domain/volume/lease`).
+//!
+//! The wait counts from the node's last heartbeat, or from the last election if that was later. Other nodes neither call a
+//! fenced task that resumes with its virtual machine, nor accept new connections from it; clients on its own host still reach
+//! it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,6 +4,9 @@
 //! The managers take a task for unfenced from the grant of its exemption until its node has confirmed the end
 //! (`Node::may_exempt`). An exemption changes only after the node has confirmed the previous change, so that an old report is
 //! never taken for a new one. At-most-once tasks whose only volumes are local have leases instead (`domain/volume/lease`).
+//!
+//! Constraints, the platform, taints, volumes and drains can each leave no other node. A node follows a change of these only
+//! while it reaches a leader. So a change after the loss of the host starts no successor until the node is back or removed.
 
 use std::sync::Arc;
 

@@ -4,6 +4,10 @@
 //! overload the remaining nodes for nothing. Traffic does not wait: each node probes the lost ones itself.
 //!
 //! A hold is a preference. It yields for a service that has no reachable replica, and for a task that has certainly ended.
+//!
+//! When a node of the outage returns, the hold of the others lasts at least another 30 s. After a power failure of the whole
+//! cluster, the nodes that have not started yet get a hold too, so that the first host does not receive all tasks. If most
+//! nodes or all workers are lost, the old tasks are not stopped. Jobs wait for a hold.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

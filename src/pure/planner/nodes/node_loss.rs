@@ -6,6 +6,8 @@
 //!
 //! While other nodes reach the host, a task stays beside its replacement, and `state/network/endpoints/reachability` decides
 //! which of them gets the traffic.
+//!
+//! An update replaces the replicas of a lost host before those that work, unless they are global or have their data there.
 
 use std::ops::Range;
 use std::sync::Arc;

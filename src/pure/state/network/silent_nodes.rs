@@ -3,6 +3,18 @@
 //! Its tasks serve, and it learns of no change. If one of them has no substitute, such as a database, every other service in its
 //! networks may call it or be called by it. Their tasks then work only where they reach that host, and it calls only the
 //! addresses that it knew.
+//!
+//! | for these services | what happens |
+//! |---|---|
+//! | a task is on a node that does not reach the host | it gets traffic only from nodes that reach no better task |
+//! | most of the earlier tasks are on such nodes | they keep their traffic |
+//! | a new task is placed | nodes that reach the host come first |
+//! | an update or a drain | it replaces the tasks that do not work, and then waits |
+//! | a scale-down | replicas that do not work go first, and those that the host calls on other nodes go last |
+//!
+//! Up to 16 nodes of each network report; the others are assumed to reach the host. Nothing waits before the node is down, nor
+//! for a host whose tasks all have substitutes. If the tasks that such a host knew are replaced, its own calls fail, as do
+//! requests to its published ports and routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,6 +2,10 @@
 //!
 //! Each reason to probe has a limit per round, above which its targets take turns, so that a node's cost does not grow with the
 //! cluster. An idle node that has a manager probes only gateways, because the managers report tasks that fail.
+//!
+//! With more than 8 peers (4 if only some networks are encrypted, 64 without a manager), a node probes often only the suspects
+//! and the peers to which it has connected in the last 10 s. Its first connections to another dead host may then fail for 3 s,
+//! and so may those to a task that ends within 10 s of its node's daemon. Each further 64 targets add a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,5 +1,8 @@
 //! Withdraws a standby node from the lease while its copies could not take over. Otherwise an absence of the managers would pause
 //! the writers for nothing.
+//!
+//! That is so if the standby node is shutting down, has been down for 10 s while the volume's node was up, or has a copy that
+//! is too old.
 
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::volume::failover::FailoverPolicy;
