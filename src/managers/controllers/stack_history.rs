@@ -1,5 +1,7 @@
 //! Keeps the history of stacks: decides the outcome of deployments without a client, and records the
 //! changes that were made without a deployment. While nothing changes, it does nothing.
+//!
+//! The history of a stack that `docker stack deploy` has created begins with an entry 1, marked as taken over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

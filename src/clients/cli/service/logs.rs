@@ -1,6 +1,10 @@
 //! `swarm service logs`: prints the daemon's log stream, prefixing each line with the name of its task.
 //!
 //! The stream of a service with a TTY is raw instead of multiplexed.
+//!
+//! `--raw` prints the bytes that the tasks wrote, and adds a newline only where another task's output would continue a line.
+//! With a filter, or for several services, the last line gets one too. A line appears once it is complete, or its task has
+//! ended.
 
 mod request;
 mod search;

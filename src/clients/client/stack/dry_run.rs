@@ -1,5 +1,8 @@
 //! Has the daemon check a whole deployment against the caller's permissions, the stack's quota and all other rules,
 //! before the first change is made.
+//!
+//! It cannot foresee the warnings that depend on what the nodes do meanwhile: the `VOLUME`s of an image that no node has pulled
+//! yet, and the room and the volumes that the tasks of earlier services in the same deployment take.
 
 use serde_json::json;
 use swarm_api_types::stacks::{DeployChange, DeployCheckRequest, DeployStep, DeployStepRejection};

@@ -1,4 +1,7 @@
 //! Reads a running stack for `swarm stack export`.
+//!
+//! The file has the images' digests and the content of the stack's configs that are text. If a service runs an image without a
+//! digest, the next deployment looks one up, unless it has `--resolve-image never`.
 
 use anyhow::ensure;
 use serde_json::{Value, json};

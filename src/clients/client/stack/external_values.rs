@@ -1,6 +1,9 @@
 //! Finds the secrets and configs that a stack's files declare as external, and plans the generation of missing secrets.
 //!
 //! The managers prefer a stack's own value too (`state/secrets/set_values`). Otherwise plans would show a change.
+//!
+//! A secret with `x-generate` and without `external` never resolves to the cluster's secret of that name. `stack rm` still
+//! removes an object that an earlier file of the stack has defined, also if it is now declared as external.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //!
 //! The files are converted twice: with the stored variables, and with those that the admins have left. A service that differs
 //! must pass a dry run with a deployer's role. What that cannot judge, because it depends on who deploys, must not differ.
+//!
+//! Those are mounts, builds, an image's repository, networks, secrets, `x-allow`, Traefik labels, profiles, and which files and
+//! shell variables are read.
 
 use std::collections::BTreeSet;
 

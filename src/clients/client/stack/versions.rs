@@ -1,4 +1,7 @@
 //! The versions that the services of a stack must keep while a deployment waits for them.
+//!
+//! They include the services that the deployment leaves unchanged. A service that it has not reached yet, as during a
+//! migration, must not change at all, not even in a label.
 
 use std::collections::{BTreeMap, BTreeSet};
 

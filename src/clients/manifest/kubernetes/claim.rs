@@ -1,4 +1,7 @@
 //! PersistentVolumeClaims, and the PersistentVolumes that the manifests define.
+//!
+//! A workload with a claim stops its old task before it starts the new one. A new volume starts with the image's files at its
+//! mount path. The `nodeAffinity` of a volume may have one term: `NotIn`, or `In` with one value.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! The environment variables of a container, and commands that refer to them as `$(NAME)`.
+//!
+//! These references may expand to 8 MiB in one container.
 
 use std::collections::BTreeMap;
 

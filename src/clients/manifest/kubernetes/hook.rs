@@ -2,6 +2,10 @@
 //!
 //! Install, upgrade and sync hooks become [`DeployHook`]s. Objects that are only hooks for other events, such as tests or
 //! deletion, are left out before they are read, so that their content cannot cause errors.
+//!
+//! Hooks run by weight or sync wave and then by name, even with `--detach`. Sync waves do not order other objects, and delete
+//! policies are ignored. A Secret or ConfigMap that is only an install hook keeps the content of the first deployment, except
+//! in variables whose value comes from a ConfigMap or is composed with `$(NAME)`.
 
 use std::collections::BTreeSet;
 

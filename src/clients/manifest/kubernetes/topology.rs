@@ -1,5 +1,9 @@
 //! Converts the scheduling rules that refer to other pods: topology spread constraints, pod affinity and pod
 //! anti-affinity. They are read with their pod, and converted once the labels of all workloads are known.
+//!
+//! A spread with `DoNotSchedule` becomes a spread constraint, and one with `ScheduleAnyway` a preference. Required
+//! anti-affinity to the workload's own pods allows one task per value of the `topologyKey`. Required affinity or anti-affinity
+//! to another workload, by host name, becomes `service==NAME` or `service!=NAME`. Other rules cause a warning.
 
 use swarm_domain::Labels;
 use swarm_domain::service::placement::spread::{HOSTNAME_KEY, SpreadConstraint, SpreadLimit};

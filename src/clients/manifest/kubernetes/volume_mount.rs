@@ -1,4 +1,6 @@
 //! The `volumeMounts` of a container.
+//!
+//! `subPathExpr` cannot use secrets. For a ConfigMap or Secret, its value must be known when the stack is deployed.
 
 use serde_json::json;
 use swarm_domain::container::{Mount, MountKind};

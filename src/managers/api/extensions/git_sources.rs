@@ -1,4 +1,9 @@
 //! `/x/v1/git-sources`: the stacks that follow a git repository, and their webhooks.
+//!
+//! `Status.Finished.MissingPermissions` lists the permissions that a commit lacks. An admin posts that list to `allow`, such as
+//! `{"Permissions": [{"Kind": "backup-location", "Value": "/mnt/backup"}, {"Kind": "buildkit"}]}`. `MissingInputs` beside it
+//! lists what else the commit lacks, and `Status.RunningOutput` has the output of a running deployment. An admin, or the
+//! account that stored a `Spec`, can post it back with its `(hidden)` values, which keeps them.
 
 use axum::body::Bytes;
 use axum::extract::{Path, State};

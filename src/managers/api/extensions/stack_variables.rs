@@ -1,4 +1,9 @@
 //! The routes that read and change the stored variables of a stack.
+//!
+//! `GET` responds with `{"Variables": [{"Name": "WORKERS", "Value": "4"}]}`, and `POST` takes
+//! `{"Set": {"WORKERS": "4"}, "Remove": ["DEBUG"]}`. To plan storing and deploying together, post
+//! `{"Kind": "variables", "Edit": …}` with a
+//! `StoredVariablesEdit` to `/x/v1/stacks/{name}/plan`.
 
 use axum::body::Bytes;
 use axum::extract::{Path, State};

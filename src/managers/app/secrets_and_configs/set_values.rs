@@ -1,4 +1,10 @@
 //! Sets the value of a secret or config, and restarts the services that use it in the same commit.
+//!
+//! A service keeps its old tasks until those in its `depends_on` have restarted and are ready, for at most five minutes.
+//! Backups, git, certificates and error pages need no restart. A job without a schedule moves from the cluster's secret to its
+//! stack's new one only with its next deployment or run. A deployer can set its stack's values, unless they are shared, or used
+//! by a service or setting that it may not change. An admin confirms such a value by setting it, or by a stack file with the
+//! same content.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Refuses a service spec whose tasks no node can start, before any running task is stopped for it.
+//!
+//! A service that has such a setting already, from an earlier release or from Docker Swarm, can still be scaled, and updated
+//! with a warning. Once the setting is corrected, a rollback to it is refused.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,9 @@
 //! Reads a container's log from the engine, which stores and counts each part of a long line separately.
 //!
 //! bollard is not used: it buffers a terminal's output until a newline, and leaves the times of the parts inside the line.
+//!
+//! A tail above `MAX_COUNTED_TAIL` counts each part of 16 KiB as a line, so it may begin within a line, as a rotated log may.
+//! The driver `json-file` replaces bytes that are not UTF-8, and a character that spans two parts.
 
 pub(crate) mod decoder;
 

@@ -3,6 +3,10 @@
 //! A *managed* canary is one that `service update --canary` creates. It is removed, stopped and scaled with its primary
 //! service. Any other canary was declared by a user, who also decides about its size and its removal. Whether the primary
 //! service accepts a canary depends on the cluster's state: see `state/canary`.
+//!
+//! A managed canary has at least one replica, unless it is scaled to 0 to pause it. With autoscaling, it is scaled by its own
+//! load. It shares the `swarm.api`, priority and tolerations of its primary service, and is removed when a command rolls that
+//! back.
 
 use super::autoscale::Autoscale;
 use super::{Mode, ServiceSpec};

@@ -2,6 +2,9 @@
 //!
 //! Clients and the history of stacks share this rule. Other tasks, other ports and a stop supersede every change. Labels,
 //! update policies and the replica count supersede only a change that has set them to something else.
+//!
+//! Starting a job again supersedes the command that has started it before. The same file, an added service, a restart and
+//! autoscaling supersede nothing, and an image that was rebuilt on the nodes under the same tag counts as a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

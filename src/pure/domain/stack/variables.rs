@@ -1,4 +1,7 @@
 //! The variables that the cluster stores for a stack, and that each of its deployments reads.
+//!
+//! The messages of deployments from git show `${NAME}` in place of a value of four bytes or more. A viewer, who gets no values,
+//! cannot plan a stack that has stored variables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -2,6 +2,11 @@
 //!
 //! A version without errors passes when its monitor period ends. Errors prolong the check only until they have proved to be few
 //! or brief.
+//!
+//! Errors must be the majority both of the requests and of their sources, where a source is a client together with a path. A
+//! single path other than `/` that has never worked fails nothing. A request whose client gives up after a second or more is an
+//! error, and requests for a paused host name do not count. Errors while another service of the stack is down for its own
+//! update only prolong the check. A canary is judged by its own requests, and compared with its primary service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

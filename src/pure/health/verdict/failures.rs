@@ -1,6 +1,11 @@
 //! Decides when the tasks of a version have failed so often or for so long that waiting will not help.
 //!
 //! Many programs exit until their database accepts connections, so a few failures mean nothing.
+//!
+//! The timeout of a crash loop does not run while another service of the stack pulls its image, starts or runs a job. That
+//! extension ends five minutes after the replica's first failure, because the other service may be waiting for the failing one.
+//! Tasks that the engine rejects may fail a version sooner, but not before a minute. A task that ends with its host is no
+//! failure.
 
 use std::time::Duration;
 

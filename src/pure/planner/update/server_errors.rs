@@ -1,5 +1,8 @@
 //! Lets a rolling update follow the check of its version's responses, which `health/responses` decides. A rollback does not: it
 //! returns to the last version that has worked, and stopping it would help no client.
+//!
+//! No further task is replaced while most requests fail. As in Docker Swarm, the failure action belongs to updates that replace
+//! tasks; only `--atomic` and git also undo a change of a label.
 
 use swarm_domain::TaskState;
 use swarm_domain::service::UpdateState;

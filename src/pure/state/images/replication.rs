@@ -1,4 +1,6 @@
 //! Decides which nodes hold the blobs of each cluster image. The leader and the managers that serve pushes carry it out.
+//!
+//! A push succeeds once two nodes have the image, or one if no other is reachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,6 +2,8 @@
 //!
 //! The leader's memory of unused images and unknown blobs is not replicated: losing it only delays a removal. Its times are
 //! readings of a monotonic clock, so a wrong wall clock removes nothing early.
+//!
+//! A restored cluster does not know the images that were pushed after its backup, and nodes delete their blobs after a day.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

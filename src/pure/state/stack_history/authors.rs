@@ -1,5 +1,8 @@
 //! Finds who has changed a stack without a deployment. The newest audit records are in the state, and are committed with the
 //! changes that they describe, so every leader finds the same authors.
+//!
+//! A change has no author if the cluster has written 1,000 audit records before the history records it. A deployment from git
+//! that a user has asked for has that user as its author.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,8 @@
 //! Builds images with the user's `docker` program: with Buildx if it is installed, otherwise with `docker build`.
+//!
+//! The engine is that of `SWARM_DOCKER_CONTEXT`; or the one that `docker` would use, unless that is a cluster; or that of the
+//! context `default`, or else `desktop-linux`. It keeps each service's latest build as `swarm-build.invalid/STACK/SERVICE`.
+//! Only a local Linux engine with the containerd image store exports just the layers that the cluster lacks.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;

@@ -1,4 +1,7 @@
 //! Rolls back a failed deployment with `--atomic`, unless that would undo what others have changed since.
+//!
+//! Nothing is undone once another deployment has begun, or a changed service has got another setting, such as a label. The
+//! rollback gets the time of `--timeout` once more, and at least two minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! A stack keeps the mode that it runs in, wherever it is deployed from. Where a deployment would nevertheless replace a
 //! mount that holds data, it is refused until the user chooses a mode.
+//!
+//! Paths below `$PWD` count as relative. A stack keeps its host paths in a deployment from another machine only if the project
+//! has the same absolute path there.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

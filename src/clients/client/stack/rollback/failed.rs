@@ -1,5 +1,8 @@
 //! Plans the rollback of an atomic deployment that has failed. Its client knows what was there before, and removes only what
 //! it has created.
+//!
+//! An older canary or hook stays, and so do set and generated secrets. A service that has never worked gets its earlier
+//! settings back.
 
 use std::collections::{BTreeMap, BTreeSet};
 

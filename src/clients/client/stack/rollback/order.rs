@@ -1,4 +1,7 @@
 //! Orders the steps of a rollback by the `depends_on` of the versions that it restores.
+//!
+//! A rollback waits only for services that return to an earlier version too. If one of them fails, it restores the others
+//! anyway, and then fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,8 @@
 //! Plans the rollback of a stack to the service specs that its history has recorded.
 //!
 //! The plan is checked and applied like any other, with the caller's permissions.
+//!
+//! A network that was removed since is created again, with a new subnet from the default pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;

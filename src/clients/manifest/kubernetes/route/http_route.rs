@@ -1,4 +1,6 @@
 //! Converts the Gateway API's `HTTPRoute` to routes.
+//!
+//! If a rule divides its traffic among several `backendRefs`, each client stays with one backend.
 
 use swarm_domain::route::writer::{RouteSettingValue, RouteSettings};
 

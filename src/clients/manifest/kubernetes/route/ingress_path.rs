@@ -1,4 +1,8 @@
 //! How the paths of an Ingress match and rewrite requests. Regular expressions work as in ingress-nginx.
+//!
+//! Paths match by whole segments, or exactly with `pathType: Exact`. If any Ingress has `use-regex` or `rewrite-target` for a
+//! host, all paths of that host are expressions, also those in other Ingresses. They ignore case, and the longest is tried
+//! first. A rewrite replaces the whole path.
 
 use std::collections::BTreeSet;
 

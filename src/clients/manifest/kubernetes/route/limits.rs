@@ -1,4 +1,6 @@
 //! Converts the ingress-nginx annotations that limit the request rate, the body size and the response time.
+//!
+//! A workload gets the longest read timeout of its routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

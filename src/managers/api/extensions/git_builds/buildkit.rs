@@ -1,4 +1,7 @@
 //! Builds with the BuildKit of a node's engine, and bounds its cache.
+//!
+//! Each stack has its own cache mounts, and the cache can exceed its bound during a build. Before Engine 23, here-documents and
+//! `COPY --link` need `# syntax=docker/dockerfile:1`, as they do with `docker build`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! Refuses Dockerfiles that make the engine download a URL, which it does from the network of its host.
+//!
+//! With the classic builder, that includes `ADD` with a variable. Base images with `ONBUILD` are refused too.
 
 /// Splits a Dockerfile into its instructions, and checks that no `ADD` can have a URL as its source.
 pub(super) fn instructions(dockerfile: &str) -> Result<Vec<String>, String> {

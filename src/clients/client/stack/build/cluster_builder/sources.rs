@@ -1,6 +1,8 @@
 //! The files of a build context that a Dockerfile's `COPY` and `ADD` instructions can read. No other file affects the image.
 //!
 //! Every doubt selects more files, because a file that is wrongly left out would keep an outdated image running.
+//!
+//! With BuildKit, a change of any file of the context causes a build.
 
 /// The characters that begin or end a wildcard in a source.
 const WILDCARDS: [char; 4] = ['*', '?', '[', ']'];
