@@ -1,4 +1,5 @@
-// The deliberate differences from Traefik. Each key is a row of the table in docs/network/proxy-headers.md, which gives the reason.
+// The deliberate differences from Traefik. Each key is a row of the table in docs/network/traefik.md.
+// The reasons are in src/nodes/reverse_proxy/server/headers.rs.
 import { valueOf } from "./client.mjs";
 
 /**

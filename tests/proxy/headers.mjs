@@ -168,5 +168,5 @@ for (const [difference, sent] of [...unexplained].sort()) console.log(`${differe
 assert.equal(unexplained.size, 0, `unexplained differences with PROXY_SEED=${SEED}`);
 // Not a failure, because it depends on the seed and on Traefik's version.
 for (const reason of unused) console.log(`no difference in: ${reason}`);
-const manual = read("../../docs/network/proxy-headers.md");
+const manual = read("../../docs/network/traefik.md");
 for (const reason of Object.keys(DIFFERENCES)) assert.ok(manual.includes(`\n| ${reason} |`), `the manual does not list: ${reason}`);

@@ -6,6 +6,9 @@
 //! ```
 //!
 //! Only one order runs at a time. All progress is stored in secrets, so a leader election loses no order.
+//!
+//! A leader change during an order may cause a second order. Failed orders are retried more often near a certificate's expiry. If
+//! a route has a wildcard and a name that it covers, only the wildcard is ordered.
 
 mod acme_client;
 mod challenges;

@@ -3,6 +3,9 @@
 //! The process runs while the node has tasks, and shares the server's sockets, so queries that the daemon has not read are
 //! not lost. The daemon sends it lines of JSON: its settings, and then an update for each change of the zone and for each
 //! ping. The next daemon kills the process and starts its own, so two releases never share this protocol.
+//!
+//! It takes over within a second. A query that the daemon was answering then is lost, and the container's resolver repeats it
+//! after 2 s. The fallback's answers are not counted in the metrics.
 
 mod process;
 

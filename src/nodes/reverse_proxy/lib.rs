@@ -9,7 +9,8 @@
 //!
 //! The daemon opens the listeners on ephemeral ports and passes them to the proxy process, so clients wait in the backlog
 //! while a failed proxy is replaced. The proxy keeps serving its last configuration while the daemon is down. A new
-//! daemon starts its own proxy, redirects the ports to it, and lets the old one drain.
+//! daemon starts its own proxy, redirects the ports to it, and lets the old one drain. The stop of a task does not wait for
+//! the requests that the old proxy still serves.
 //!
 //! `protocol`: the messages between agent and proxy · `config`, `service_ports` (pure): assignments → commands ·
 //! `process`: supervises the proxy process · `pid_files`: finds and signals earlier ones · `dashboard_socket`: the proxy's

@@ -1,6 +1,9 @@
 //! Converts Istio's `VirtualService` and `DestinationRule` to the `swarm.traffic` labels of the workloads behind their hosts.
 //!
 //! Every workload that a Service selects has the Service's DNS names, so each of them gets the same traffic split.
+//!
+//! A subset's workloads share its weight by replicas. If a Service has no HTTP port, but exactly one port without a declared
+//! protocol, a `VirtualService` applies to that port. A route whose `match` is narrower than the prefix `/` is ignored.
 
 mod destination_rule;
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! Attaches standalone containers to cluster networks: distinguishes cluster networks from the engine's local networks,
 //! reserves addresses, and rejects unsupported requests.
+//!
+//! A static address stays reserved for the container's node until ten seconds after the container is removed. The swarm socket
+//! shows the network as Docker Swarm does; the engine's own socket shows the bridge behind it, `swarm-NAME`.
 
 use std::net::Ipv4Addr;
 

@@ -1,5 +1,7 @@
 //! The checks before all networks are encrypted. Encryption has no fallback to plain text, so a node that cannot take part
 //! would lose its connection to the tasks of the other nodes.
+//!
+//! Nodes that are down or behind NAT are not checked for an open port.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
 //! Warnings about ambiguous DNS names, as far as the caller may see their services, and about a change of the primary network.
+//!
+//! If all services with a name have routes, or the client is Traefik, there is a warning only if the client's spec uses the name
+//! as a host. An account that is limited to stacks is told only about names that its services have or use so, and not who else
+//! has them.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,9 @@
 //! External services: services whose instances run outside the cluster and are registered by address.
 //!
 //! Registering an instance again renews it; clients must do so within its time to live.
+//!
+//! An instance expires at most 10 % of that time late. Its `id` is unique in the cluster, so registering it again moves the
+//! instance. The first instance's labels become the service's.
 
 use std::net::SocketAddrV4;
 use std::sync::Arc;

@@ -1,4 +1,6 @@
 //! The node's WireGuard keys: the current one, and the next one, which is announced to the other nodes before it is used.
+//!
+//! Keys stay in memory. They change at boot and with each node certificate, which may drop a few packets.
 
 use std::path::Path;
 use std::time::Duration;

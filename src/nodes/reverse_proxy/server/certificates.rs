@@ -1,4 +1,6 @@
 //! Selects the certificate for a TLS handshake by the client's server name (SNI).
+//!
+//! After a reboot, a handshake waits for up to 10 s until a manager has sent the certificates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,6 +3,10 @@
 //! Closing a socket with unread input resets the connection, and the peer's next write fails. So the proxy reads a task's
 //! response even if it cannot send the rest of the body ([`BackendStream`]), and itself discards the rest of a client's body
 //! instead of closing the connection ([`finish_upload`]).
+//!
+//! The same holds for the proxy's own refusals. A task that keeps its connection open receives the body until its response is
+//! complete; after a 2xx status, it receives the whole body, unless that stalls for 60 s. After a request head that cannot be
+//! parsed, the proxy discards input for about 10 s.
 
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};

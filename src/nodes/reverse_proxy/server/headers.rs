@@ -1,4 +1,18 @@
 //! The headers that the proxy removes from and adds to requests and responses. This module does no I/O.
+//!
+//! Hop-by-hop headers are removed in both directions: `Connection` and those that it names, `Keep-Alive`, `Proxy-Connection`,
+//! `TE` other than `trailers`, and `Upgrade` outside of an upgrade. `Proxy-Authorization` reaches only the service for forward
+//! authentication, and a task's `Proxy-Authenticate` is removed. Over HTTP/1, names are capitalized, as in `Content-Type`.
+//!
+//! `X-Forwarded-Port` is the port in `Host`, or else 80 or 443 by `X-Forwarded-Proto`. A trusted proxy's `X-Real-Ip` is kept, or
+//! else set to its own address. Its `X-Forwarded-Prefix` values come first, and its `X-Forwarded-Server` is replaced. A route
+//! that sets `X-Replaced-Path` drops the client's.
+//!
+//! The differences from Traefik have these reasons. Frameworks check `X-Forwarded-Proto` for `https`, not `wss`. CGI programs
+//! take `Proxy` for `HTTP_PROXY`, so it is removed from all requests, as are forwarding headers spelled with `_`. An added
+//! `Accept-Encoding` would make tasks compress in vain. Many servers would join `Cookie` headers with a comma. `redirectscheme`
+//! must let a forwarded port such as 8443 work. A WebSocket handshake may renew a session cookie. A weak `ETag` and `Vary` let
+//! caches keep compressed variants apart. `tests/proxy/differences.mjs` has the exact differences.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,8 @@
 //! Load balancing: the backends of each pool, their load, latency and failures, and the choice of one for each request.
+//!
+//! Each further ejection of a task lasts twice as long, up to 5 minutes. For routes, a 5xx status is no failure, or clients could
+//! have tasks ejected at will. For calls between services it is one, but gRPC's own status codes are not, and ejections are
+//! ignored while more than half of the tasks are ejected.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

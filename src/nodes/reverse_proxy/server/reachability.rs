@@ -1,5 +1,8 @@
 //! Tells a task that is slow to respond from one whose packets are dropped. A request on a pooled connection would wait for
 //! either until its timeout, but only the slow task's kernel responds to a new connection.
+//!
+//! A request for such a task goes to another one after 2 s, or after 3 s if it was sent on a pooled connection and may be
+//! repeated.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! The facts about a service's routes that the managers record, because they cannot be read from its labels: who wrote
 //! the labels, and in which order the stacks asked for each host name.
+//!
+//! The author is recorded for a service's routing labels as a whole. A change of `swarm.route.share` alone does not count.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,10 @@
 //!
 //! A pause is stored with the stack and in no service spec, so deployments and rollbacks leave it alone. It applies only to
 //! the routes of that stack, so it cannot affect a later owner of the host name.
+//!
+//! The 503 precedes authentication, but not the redirect to HTTPS or ACME challenges, and counts neither as traffic nor as an
+//! error. Its page is the service's, or else that of another service in the stack, the cluster's, or the built-in one. Clients
+//! other than browsers get a line of text.
 
 use std::collections::BTreeMap;
 

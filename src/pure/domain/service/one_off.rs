@@ -3,6 +3,8 @@
 //! An internal service with a single task represents the run, so that scheduling, addresses, secrets and quotas work as
 //! for every other task. Its labels name the replica that it copies (the *template*) and the manager that serves the
 //! client. That manager starts the task once the client is attached, and removes the service afterwards.
+//!
+//! The task has the template's sidecars and init containers unless `--no-deps` is given, but runs no probes or hooks.
 
 use serde_json::Value;
 

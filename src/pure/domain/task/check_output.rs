@@ -2,6 +2,9 @@
 //!
 //! It is as confidential as the task's logs. So it is stored beside the task's error, which alarms, events and webhooks
 //! quote, and is added only to responses for those who may read the service.
+//!
+//! It is one line without control characters. A starting task shows its failing health check within 5 s, and a changed output
+//! once a minute. A network probe gives the status code or the connection's error, but not the response's body.
 
 use crate::TaskStatus;
 use crate::text::printable::printable_line;

@@ -1,4 +1,6 @@
 //! Finds the services whose running tasks cannot take the requests of their routes, from the reports of the tasks' nodes.
+//!
+//! Routes that only redirect, and routes to external services, are not checked.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

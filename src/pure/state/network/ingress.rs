@@ -1,4 +1,6 @@
 //! Which nodes join a network because published ports or routes lead into it.
+//!
+//! If a policy rule protects a service with a published port, all nodes join its network, to enforce the rule for their tasks.
 
 use swarm_domain::cluster::ingress::IngressNodes;
 use swarm_domain::network::rule::{RulePeer, rules_from_labels};

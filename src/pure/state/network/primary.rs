@@ -1,5 +1,10 @@
 //! The primary network of a task in several networks. Its address there is the task's first one: that of its host name, and the
 //! one that published ports, routes and probes use.
+//!
+//! Internal networks never count. With a port in host mode, it is the network to which the engine forwards that port: the first
+//! by name, with IPv6 networks first. Otherwise it is the one that `traefik.swarm.network` or `traefik.docker.network` names, or
+//! else the one with the lowest ID. DNS lists a service in only one of the networks that it shares with a client, preferably this
+//! one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -15,6 +15,10 @@
 //! Up to 16 nodes of each network report; the others are assumed to reach the host. Nothing waits before the node is down, nor
 //! for a host whose tasks all have substitutes. If the tasks that such a host knew are replaced, its own calls fail, as do
 //! requests to its published ports and routes.
+//!
+//! While a task on a node that is down responds, it keeps its open connections, and until a replacement serves, also its traffic
+//! and its own names. One that does not respond gets traffic only if its service has no better task, and none after an announced
+//! shutdown.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

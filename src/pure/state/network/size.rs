@@ -1,5 +1,7 @@
 //! The limit of tasks in one network. Every node of a network holds the address of each of its tasks, in memory and in the
 //! kernel, and is sent every change.
+//!
+//! A change or rollback that exceeds it is refused. A global service counts with one task for each node.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,8 @@
 //! Counts a service's tasks in each topology domain (the nodes with one value of a label, such as a zone), to enforce the
 //! limits on its spread.
+//!
+//! Domains are compared only by the nodes that could run the service: nodes that are down count, but drained or excluded ones do
+//! not. In a start-first update, old and new tasks are counted separately, so that the old ones do not block their replacements.
 
 use std::collections::BTreeMap;
 

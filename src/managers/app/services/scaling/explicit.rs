@@ -1,6 +1,9 @@
 //! A user's explicit scale of an autoscaled service.
 //!
 //! It sets the autoscaler's count and leaves the one in the spec alone, so a later deployment of the same file changes nothing.
+//!
+//! For 10 s after a step of the autoscaler, an update of other settings that has the count from before the step does not scale,
+//! and gets a warning.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,10 @@
 //! Serves the connections of tasks to virtual IPs. The original destination of a connection selects the service; nothing in
 //! a request can change that, or reach a route.
+//!
+//! The called task sees connections from the gateway address of the caller's node. Retries of requests that a task dropped are
+//! limited to a fifth of all requests. The metrics count a TCP connection as one request. When a port is removed from
+//! `swarm.traffic.http`, its connections are closed within 30 s. While the daemon is down, the last configuration applies; if the
+//! proxy is down too, the node's calls are refused.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -1,4 +1,7 @@
 //! The label `swarm.traffic.split`, which divides the calls to one service among several services by weight.
+//!
+//! A listed service gets no calls while it has no ready task, or if it is not in the caller's network. The timeout, retries and
+//! circuit breaker are those of the service that was called.
 
 use std::collections::BTreeMap;
 

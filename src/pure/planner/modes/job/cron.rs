@@ -2,6 +2,9 @@
 //!
 //! Decisions are recorded in `Service.cron_history`, which is written with the tasks of a run or before them, so that a new
 //! leader neither repeats a run nor misses one. After an outage, all missed schedule times result in a single run.
+//!
+//! An interval counts from when the schedule was set or resumed. A run that still waits for a node, its image or a retry switches
+//! to a new version of the service.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
