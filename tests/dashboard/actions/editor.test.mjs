@@ -53,7 +53,7 @@ browserTest("a renamed service with a volume is deployed only without its old se
   const page = await openDashboard(t, "#/stacks/renamed/file?keep-tags=true");
   await fileEditor(page).fill(file.replace("web:", "site:"));
   await page.getByRole("button", { name: "Plan" }).click();
-  await page.getByText(/beside renamed_web/).waitFor();
+  await page.getByText(/beside renamed_web.*choose “Plan without renamed_web”.*swarm service rm renamed_web/).waitFor();
   await page.getByRole("button", { name: "Plan without renamed_web" }).click();
   const dialog = page.getByRole("dialog");
   assert.ok(await dialog.getByLabel(/Remove the services that are not in the file/).isChecked());

@@ -86,6 +86,7 @@ volumes: {data: {labels: {swarm.backup.schedule: 0 3 * * *, swarm.backup.to: ${b
 
   await button(dialog, "Deploy").click();
   await page.getByText("The repository cannot be read").waitFor();
+  await page.locator(".notice").getByText("enter a valid token in “Access token”").waitFor();
   await checkView(page, "git-unreadable");
   await act(page, "Change repository", "Deploy", { "Access token": "hunter2" });
   await page.locator(".notice").getByText("mian").waitFor();
@@ -93,6 +94,10 @@ volumes: {data: {labels: {swarm.backup.schedule: 0 3 * * *, swarm.backup.to: ${b
   await dialog.getByText("--credentials").waitFor();
   await dialog.getByLabel("Repository URL").fill("https://another-server.test/shop.git");
   await dialog.getByText("--credentials").waitFor({ state: "detached" });
+  await dialog.getByLabel("Repository URL").fill("https://anna:hunter2@another-server.test/shop.git");
+  await button(dialog, "Deploy").click();
+  await dialog.getByRole("alert").getByText("use the field “Access token”").waitFor();
+  assert.doesNotMatch(await dialog.getByRole("alert").textContent(), /--credentials/);
   await button(dialog, "Cancel").click();
   await act(page, "Change repository", "Deploy", { Branch: "main" });
   assert.deepEqual((await swarm("secret", "ls")).match(/git-shop_\S+/g), ["git-shop_git-credentials-2"]);

@@ -130,8 +130,10 @@ browserTest("an encrypted backup needs its passphrase, and a truncated download 
   await page.getByText("The download failed").waitFor();
 
   await button(page, `Restore ${basename(encrypted)}`).click();
-  await dialog.getByLabel("Passphrase").fill("wrong");
   await dialog.getByLabel("to confirm").fill(volume);
+  await button(dialog, "Restore").click();
+  await dialog.getByRole("alert").getByText("enter its passphrase in “Passphrase”").waitFor();
+  await dialog.getByLabel("Passphrase").fill("wrong");
   await button(dialog, "Restore").click();
   await dialog.getByRole("alert").getByText(/passphrase/).waitFor();
   await checkView(page, "volume-restore-failed");

@@ -1,6 +1,6 @@
 // Commands, messages, times and other text.
 
-import { formatDuration, formatTime } from "../lib/format.js";
+import { formatDuration, formatTime, replaceFlagAdvice } from "../lib/format.js";
 import { html, useEffect, useState } from "../lib/html.js";
 import { Store, useStore } from "../lib/store.js";
 import { Icon } from "./icon.js";
@@ -29,11 +29,11 @@ export const CommandLine = ({ command }) =>
   html`<div class="command-line"><code>${command}</code><${CopyButton} text=${command} label="Copy the command" /></div>`;
 
 /**
- * A message of the manager, in which commands are quoted in backticks.
+ * A message of the manager, in which commands are quoted in backticks. Its advice names controls in place of flags.
  * @param {{ text: string }} props
  */
-export const Message = ({ text }) =>
-  html`<span class="message">${text.split(/`([^`]+)`/).map((part, index) => (index % 2 === 1 ? html`<code>${part}</code>` : part))}</span>`;
+export const Message = ({ text }) => html`
+  <span class="message">${replaceFlagAdvice(text).split(/`([^`]+)`/).map((part, index) => (index % 2 === 1 ? html`<code>${part}</code>` : part))}</span>`;
 
 /**
  * Preformatted text that scrolls, also by keyboard.

@@ -2,7 +2,7 @@
 
 import { Checkbox, Field, Select, TextInput } from "../../components/form.js";
 import { Facts } from "../../components/layout.js";
-import { apiPath, change, get, messageOf } from "../../lib/api.js";
+import { apiPath, change, get } from "../../lib/api.js";
 import { cluster } from "../../lib/cluster.js";
 import { command, compareNames } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
@@ -80,14 +80,8 @@ function SettingsForm({ stored, values, update }) {
         stored=${stored.Heartbeat} value=${values.Heartbeat} onValue=${setter("Heartbeat")} />`}`;
 }
 
-/**
- * Stores the settings. The manager's errors name the command's flags, for which the form has fields.
- * @param {AlertSettings} settings
- */
-const save = (settings) => change("POST", "/x/v1/alerts", settings).catch((error) => {
-  throw new Error(messageOf(error).replace(/^\S+ --to is not a valid address/, "The address is not valid")
-    .replace(/^\S+ --heartbeat is not a valid address/, "The heartbeat URL is not valid"));
-});
+/** @param {AlertSettings} settings */
+const save = (settings) => change("POST", "/x/v1/alerts", settings);
 
 /** @returns {Action<AlertSettings>} */
 export const addNotificationAction = () => ({

@@ -8,7 +8,7 @@ import { ServiceLink } from "../../components/links.js";
 import { Badge, StatusDot } from "../../components/status.js";
 import { Table } from "../../components/table.js";
 import { ExternalLink, Message, RelativeTime } from "../../components/text.js";
-import { capitalize, command, formatNumber, plural } from "../../lib/format.js";
+import { capitalize, command, formatNumber, plural, replaceFlagAdvice } from "../../lib/format.js";
 import { isTroubled, routeHealth } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
@@ -90,7 +90,7 @@ const addressCell = ({ route, tone, label, requests, errors }) => html`
         const url = urlOf(route, address);
         return html`<div>${url ? html`<${ExternalLink} url=${url}>${address}<//>` : html`<code>${address}</code>`}</div>`;
       })}
-      ${label && html`<small class="toned ${tone}">${capitalize(routeHealth(route).Reason || label)}</small>`}
+      ${label && html`<small class="toned ${tone}">${capitalize(replaceFlagAdvice(routeHealth(route).Reason || label))}</small>`}
       ${!label && errors > 0 && html`<small class="toned warning">${errors.toLocaleString("en")} of ${plural(requests, "request")} failed.</small>`}
     </div>
   </div>`;

@@ -3,7 +3,7 @@
 import { Notice } from "../../components/layout.js";
 import { CodeBlock, Message } from "../../components/text.js";
 import { ApiError, apiPath, change, postWithProgress } from "../../lib/api.js";
-import { command } from "../../lib/format.js";
+import { command, replaceFlagAdvice } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { navigate } from "../../lib/router.js";
 import { PlanView } from "./plan.js";
@@ -36,7 +36,7 @@ export async function apply(stack, request, showProgress) {
     <p class="muted">The manager goes on if you close this dialog or the page.</p>`);
   show();
   await postWithProgress(apiPath`/x/v1/stacks/${stack}/apply`, request, (/** @type {StackJobEvent} */ event) => {
-    if (event.Event === "output" || event.Event === "note") job.lines.push(event.Text);
+    if (event.Event === "output" || event.Event === "note") job.lines.push(replaceFlagAdvice(event.Text));
     if (event.Event === "progress") job.services = event.Services;
     job.last = event;
     show();

@@ -1,5 +1,6 @@
 // The output of a commit's build and deploy.
 
+import { replaceFlagAdvice } from "../../../lib/format.js";
 import { html, useLayoutEffect, useRef } from "../../../lib/html.js";
 
 const BOTTOM_TOLERANCE_PX = 24;
@@ -18,5 +19,5 @@ export function DeployOutput({ text }) {
   const onScroll = ({ currentTarget: it }) => { isAtBottom.current = it.scrollHeight - it.scrollTop - it.clientHeight < BOTTOM_TOLERANCE_PX; };
   return html`
     <pre ref=${block} class="code-block deploy-output" role="group" aria-label="Output" aria-live="off" tabindex="0"
-      onScroll=${onScroll}>${text || "No output yet."}</pre>`;
+      onScroll=${onScroll}>${text ? replaceFlagAdvice(text) : "No output yet."}</pre>`;
 }
