@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Hosts on one machine that form a cluster: each is a set of namespaces with its own dockerd and its own swarm.
+# Host K has the address 10.99.0.K. The lab works with cgroup v1 and v2; in a container, it needs `--privileged --cgroupns host`.
 #
 #   lab.sh up N [--managers M]   make hosts 1..N and form a cluster (hosts 1..M are managers; default: up to 3)
 #   lab.sh hosts N               make hosts 1..N without a cluster
@@ -36,11 +37,12 @@
 #   lab.sh revert K              cut the power of host K, and put its disks back to the snapshot; `start K` boots it
 #   lab.sh ip K                  the address of host K
 #   lab.sh log K [WHAT]          the log of host K: swarm (default) or dockerd
-#   lab.sh load K TAR NAME       import a root file system as image NAME into host K
+#   lab.sh load K TAR NAME       import a root file system as image NAME into host K; lab/make-image.sh prints one with busybox
 #   lab.sh down                  remove everything that up or hosts created
 #
 # As WHAT, `swarm` is every process of the program: the daemon and its helpers, such as the reverse `proxy` and the lease `watchdog`.
 # DISK is `state` (default; the daemon's, with LAB_DISK), `data` (the engine's, with the volumes; with LAB_DATA_DISK) or `both`.
+# Disks are ext4 on loop devices. A `hung` one is frozen, so reads do not block; on a `failing` one, even cached reads fail.
 #
 # `kill`, `stop` and `down` return when the processes have exited, paused containers included, or fail with their names. To measure
 # from the moment of the signal, use `kill K daemon --no-wait`.

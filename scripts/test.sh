@@ -14,7 +14,25 @@
 # docs/reference/benchmarks.md#builds has the times.
 #
 # A stage fails if it leaves a process, network namespace, mount or frozen cgroup behind. These are removed, also after Ctrl-C
-# or a timeout. MAX_MINUTES replaces the time limit of each stage.
+# or a timeout. MAX_MINUTES replaces the time limit of each stage, which is 10 to 210 minutes. A stage is also stopped when the
+# machine has less than 512 MiB left of memory and swap. `scripts/lib/supervise.py --help` shows how to run other commands in this way.
+#
+# A test that cannot run prints SKIPPED, or fails if SWARM_TEST_NO_SKIP=1. The short and the long tier set that variable, so they
+# must select only tests that can run. A new stage of `full` needs an entry in the matrix of .github/workflows/ci.yml.
+#
+# Variables that the tests read:
+#   SWARM_TEST_PROGRAM                 another program for the end-to-end tests
+#   SWARM_TEST_DOCKER                  the socket of an engine for tests, as unix:///PATH
+#   SWARM_SCRATCH                      the directory for the engine of the stage `engine`
+#   SWARM_PREVIOUS                     the previous release, for the tests of `mixed`; scripts/release/previous.sh builds it
+#   SWARM_FAILOVER_ROUNDS, _SEED       how often PostgreSQL loses its host in failover::full, and the seed
+#   SWARM_POWER_CUTS, _IMAGES, _MUTATIONS, _SEED
+#                                      the numbers of power failures, crashed disk images and corruptions, and their seed
+#   PROPTEST_CASES, PROPTEST_RNG_SEED  the number of cases and the seed of property tests
+#   CAMPAIGN_SEED                      the seed of the random cases in the stage `campaign`
+#   CROWD_COMMANDS                     how often the storm times each command (default 100)
+#   DASHBOARD_SCREENSHOTS              a folder in which the tests dashboard_pages save pictures to review
+# `scripts/lab.sh help` lists those of the lab.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib/common.sh

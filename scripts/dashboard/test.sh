@@ -6,6 +6,17 @@
 #
 # Environment: LAB_NAME, LAB_STATE and SWARM_BIN as for lab.sh; DASHBOARD_FILES (a folder to take the dashboard's files from, such
 # as src/pure/ui); DASHBOARD_SCREENSHOTS (a folder for pictures of the pages).
+#
+# To test a change of the pages without a build:
+#
+#   scripts/lab.sh up 3 --managers 1
+#   for host in 1 2 3; do scripts/lab/make-image.sh | scripts/lab.sh load $host /dev/stdin swarm/test; done
+#   scripts/dashboard/test.sh fixture
+#   DASHBOARD_FILES=src/pure/ui DASHBOARD_SCREENSHOTS=/tmp scripts/dashboard/test.sh --test tests/dashboard/pages.test.mjs
+#
+# The files in tests/dashboard/actions need two hosts without the fixture, and a name in tests/e2e/dashboard_pages/actions.rs.
+# tests/dashboard/first-month needs one new host: it does a team's 18 jobs as an admin and as a deployer, and counts the clicks.
+# scripts/dashboard/picture.sh renews the manual's pictures.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/lib/common.sh

@@ -4,6 +4,12 @@
 The command is stopped when it passes a limit, when the machine has less than 512 MiB of memory left, on Ctrl-C, and when the
 caller exits. A command that ends by itself must leave no process, network namespace, mount or frozen cgroup.
 
+    scripts/lib/supervise.py --minutes 20 --memory-gib 12 cargo test --test e2e -- --test-threads=1 failover::
+
+The command has its own mount namespace, so `ip netns` and `lab.sh exec` in another shell do not see its lab. Prefix them with
+`nsenter --mount --wd --target PID`, for one of its processes. A script that creates files or daemons calls `register_cleanup` of
+cleanup.sh, so that they are removed even if it dies.
+
 Exit status: the command's; 123 if it succeeded but left something; 124 out of time; 125 out of memory; 128 + N after signal N.
 """
 

@@ -3,6 +3,10 @@
 #
 #   scripts/lint/lint.sh              all languages
 #   scripts/lint/lint.sh LANGUAGE…    only these: shell (shellcheck), python (ruff, mypy), javascript (eslint, tsc)
+#
+# The configurations are .shellcheckrc, .ruff.toml, and eslint.config.cjs and tsconfig.json in this folder. The versions are pinned in
+# scripts/tool.sh, requirements.txt and scripts/npm/package-lock.json. To upgrade a linter for JavaScript, edit scripts/npm/package.json
+# and run `npm install --package-lock-only` there. If apt lacks the pinned shellcheck, the distribution's version is used.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . scripts/lib/common.sh

@@ -5,6 +5,11 @@
 #
 #   scripts/stages/soak.sh [MINUTES]   30 minutes; a run of less than 15 only prints its measurements
 #
+# A daemon's memory may rise by 4 MiB between the last two thirds of the run. A manager first fills its history of 4,096 events,
+# about 5 MiB, and then its memory rises and falls with each snapshot cycle. A worker's grows until its history of usage is full.
+# Images are pruned after every tenth build. The state directory is measured without the audit log and the cluster images, which are
+# kept for longer than the test runs.
+#
 # It tests the `dist` build, or the program that SWARM_TEST_PROGRAM names.
 #
 # After the build, the run is stopped when all its processes together use more than 8 GiB, or 15 minutes after its planned end.

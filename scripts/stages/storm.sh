@@ -6,6 +6,9 @@
 #
 #   scripts/stages/storm.sh [NODES] [SECONDS] [TASKS]   1000 nodes; each task is reported every SECONDS (default 1); 30 tasks a node
 #
+# Nine tenths of the tasks belong to stacks of four services with a network and a published port, the others to the large services.
+# Three nodes are ingress nodes. The leader is killed while the last reports are still being committed.
+#
 # Up to 5,000 tasks, it also prints how long the dashboard takes to render them, and its CPU cost: scripts/stages/storm.sh 50 1 100
 #
 # After the build, the run is stopped when all its processes together use more than 8 GiB, or after 30 minutes.

@@ -3,6 +3,15 @@
 //!
 //! Uses real nftables in a temporary network namespace; needs root and `nft`. The processor time of child processes
 //! counts as well. Goal: under 2 ms of processor time with 1,000 services and 10,000 tasks.
+//!
+//! On the machine and with the build of docs/reference/benchmarks.md:
+//!
+//! | networks | services | tasks | initial setup, CPU | replacing one task, CPU | the same, elapsed | memory |
+//! |---:|---:|---:|---:|---:|---:|---:|
+//! | 1 | 10 | 100 | 38 ms | 0.59 ms | 0.78 ms | 2.6 MiB |
+//! | 1 | 100 | 1000 | 116 ms | 0.53 ms | 0.63 ms | 3.1 MiB |
+//! | 1 | 1000 | 10000 | 940 ms | 1.47 ms | 1.49 ms | 8.3 MiB |
+//! | 100 | 1000 | 10000 | 1046 ms | 1.71 ms | 2.04 ms | 12.1 MiB |
 #![expect(clippy::disallowed_methods, reason = "a benchmark measures real time and prints")]
 
 use std::collections::BTreeMap;

@@ -3,6 +3,40 @@
 //!
 //! Goals: at least 2,000,000 placements of one service per second on a fast core, 300,000 where each service has constraints
 //! of its own, and a pass with one change that costs the same whatever the number of services.
+//!
+//! The following figures are from one run on the machine and with the build of docs/reference/benchmarks.md. Times vary by up to
+//! a factor of four between runs. Replacing one failed task, on 1,000 nodes with 10 tasks for each service, takes 0.25, 0.27 and
+//! 0.32 ms with 100, 1,000 and 10,000 services.
+//!
+//! The small cluster has 500 nodes, 100 services and 10,000 tasks, and the large one ten times as many of each. Assignments are
+//! timed up to their encoding. Callgrind has counted the instructions. The state's tables are trees, so a lookup or change for
+//! each task costs *n* log *n*, which grows 12.5 times between these sizes.
+//!
+//! | operation | small | large | growth of instructions |
+//! |---|---:|---:|---:|
+//! | create all tasks and assign addresses and nodes | 19 ms | 166 ms | 6.1× |
+//! | apply that plan to the state | 38 ms | 828 ms | 12.4× |
+//! | compute the data that all nodes share | 12 ms | 165 ms | 12.2× |
+//! | compute every node's assignments | 17 ms | 217 ms | 11.1× |
+//! | full pass with nothing to do | 0.72 ms | 23 ms | 10.2× |
+//! | incremental pass with nothing to do | 0.03 ms | 0.56 ms | 9.6× |
+//! | one task fails: plan its replacement | 0.23 ms | 1.7 ms | 5.9× |
+//! | one task fails: update the shared data | 0.27 ms | 0.46 ms | 1.2× |
+//! | one task fails: compute every node's update | 0.90 ms | 11 ms | 10.9× |
+//! | evaluate the alarms | 1.6 ms | 18 ms | 11.1× |
+//! | compute the report of `swarm status` | 9.6 ms | 102 ms | 10.0× |
+//! | one node fails: replace its tasks | 3.0 ms | 7.3 ms | 1.6× |
+//! | a tenth of the nodes fails: replace their tasks | 13 ms | 78 ms | 2.7× |
+//!
+//! For preemption, 100 tasks of a higher priority arrive in a full cluster. The small one has 100 nodes, 10 services and 2,000
+//! tasks, and the large one ten times as many of each.
+//!
+//! | planning pass | small | large |
+//! |---|---:|---:|
+//! | evicting tasks of a lower priority | 5.9 ms | 64 ms |
+//! | while the new tasks wait, cold cache | 0.68 ms | 11 ms |
+//! | while the new tasks wait, warm cache | 0.39 ms | 1.7 ms |
+//! | while a task waits that no eviction can help | 0.69 ms | 9.2 ms |
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

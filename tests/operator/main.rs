@@ -9,6 +9,15 @@
 //! Some seeds beyond the default ones break a rule: a service waits or stops, mostly after a volume command during an
 //! unfinished update, or because services share volumes in ways that no placement satisfies. None is known to lose a write, or
 //! to give a task a stale or empty volume.
+//!
+//! After each step, no task has a stale or empty volume, no write is lost, no volume command has changed a spec or stopped a
+//! service, and `status` is not content while a service is down. Some commands overlap, or meet the loss of a host or of the
+//! leader. The short tier plays a quarter of the default seeds. A seed that has found a fault belongs in `RARE_SEEDS`, which
+//! every tier runs.
+//!
+//! The other files in this folder play single features on the same simulated cluster. A feature that meets volumes adds its
+//! commands to `commands.rs` and `calls.rs`. One by which a service names another object adds a case to `add_setting` in
+//! `deployers.rs`. The agents' file handling is not part of the model: `tests/e2e` runs it on real hosts.
 
 mod action;
 mod admission_webhooks;

@@ -2,6 +2,10 @@
 //!
 //! A case's name determines its whole run. In `1+2,daemon.hung.writer.100@0,update@15`, the cluster has one manager and two
 //! workers, the daemon of the writer's host hangs for 100 s from second 0 on, and a user starts an update at second 15.
+//!
+//! Four oracles judge a run by the containers, the links and a model of each kernel's routes. Every exception has an ID in
+//! `tests/failures/limits.txt`. A fifth compares the status and the queue of messages with what a route's clients get. Volume
+//! failover, DNS and the reverse proxy itself are not simulated.
 
 use std::fmt;
 use std::time::Duration;

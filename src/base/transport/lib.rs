@@ -4,6 +4,14 @@
 //! [`serve`] accepts connections; [`ManagerChannelPool`] opens them. Both read the node's identity for each connection, so a
 //! renewed certificate needs no restart. The certificate alone identifies a peer, and its role and membership are checked
 //! against one table (`identity::permitted`) before a handler runs. Only this crate uses tonic's transport.
+//!
+//! To add an RPC between nodes:
+//!
+//! 1. Append it to `proto/node.proto` or `proto/manager.proto`, run `scripts/fix.sh`, and set its minimum role in
+//!    `identity/permit.rs`.
+//! 2. Put the server in the responsible member and route it in `node/manager.rs`. Put the client next to it, with a deadline.
+//! 3. Never send bulk data on the heartbeat connection. A request from a manager to any node's agent is a `TunnelRequest`, which
+//!    `dispatcher/tunnels` sends and `agent/tunnels` handles. For several requests per second, use a `RequestStream`.
 
 mod accept;
 mod acme;

@@ -8,6 +8,9 @@
 //! The two clusters never run side by side, since they need the same ports and volumes: no task of one starts before all hosts
 //! have stopped those of the other. The managers hold a record with the phase, which is written before the phase begins, and
 //! every step can be repeated. `migrate.sh` contains what is executed on the hosts.
+//!
+//! Docker Swarm knows nothing of volumes. So its nodes are paused before the switch, and on the way back each service is
+//! constrained to its former nodes until it runs.
 
 mod addresses;
 mod changes;

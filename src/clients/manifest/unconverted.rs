@@ -2,6 +2,15 @@
 //!
 //! Every field is honoured, named as without effect, or refused. Readers ask only for the fields that they honour or
 //! refuse, which `field_tests` verifies. This table declares all others, each with the values that need no warning.
+//!
+//! To add a field of a Compose file or manifest:
+//!
+//! 1. To honour or refuse it, read it through `YamlMappingReader`. Set it in a sample in `tests/manifests`, so that removing or
+//!    changing it changes the stack or the messages. Samples with errors have `refused` in their names.
+//! 2. Otherwise, declare it here: `ignored`, `ignored_unless` with its default, or `harmless` with a reason.
+//! 3. End the reader of a new mapping with `reject_unknown`, or with `report_unread` if its schema is open.
+//! 4. Run `cargo test -p swarm-manifest field_tests`. It names each line that reads a field without an effect in any sample, and
+//!    each mapping that drops an unknown key. Ingress and hook annotations are checked only if a sample has them.
 
 pub(super) mod annotations;
 pub(super) mod compose;

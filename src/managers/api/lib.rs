@@ -11,6 +11,9 @@
 //!
 //! The API runs before any cluster exists and on workers: the store is optional, and actions on
 //! this node itself are behind [`NodeControl`].
+//!
+//! Every route has a permission (`who_may_make_which_call`), and a request without an entry in the table needs an admin. The
+//! API's description has all routes under `/api` (`all_routes_below_api_are_described_and_no_others`).
 
 mod context;
 mod dashboard;

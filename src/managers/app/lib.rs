@@ -5,6 +5,20 @@
 //! ([`App::propose`]). The proposal is where the changes are authorized against the caller's permissions, reviewed by
 //! the admission webhooks and recorded in the audit log. `api` decodes requests, calls the use cases and encodes the
 //! results.
+//!
+//! A use case that acts on nodes, or continues under the daemon's identity, checks the caller's permission before it starts.
+//!
+//! Invariants, with their tests:
+//!
+//! - No request stores a service spec that the admission webhooks have not reviewed
+//!   (`no_command_stores_a_spec_that_the_webhooks_have_not_admitted`).
+//! - A new spec is refused if no node can start it, and managers and agents expand templates with the same code
+//!   (`a_spec_is_accepted_exactly_if_the_engine_starts_it`).
+//! - A plan has the warnings of its deployment (`api/tests/plan_warnings.rs`).
+//! - No sequence of a deployer's commands breaks a promise of the manual (`tests/operator/deployers/sequences.rs`).
+//! - No volume command changes a spec (`no_sequence_of_ordinary_commands_loses_data`).
+//! - A restore that has begun is carried out once (`whenever_its_manager_crashes_a_restore_that_has_begun_is_carried_out_once`).
+//! - An update of the cluster keeps the settings that it omits (`an_update_keeps_every_setting_that_it_omits`).
 
 pub mod access;
 pub mod admission_webhooks;

@@ -1,10 +1,30 @@
 //! The controllers: the managers' background loops that need I/O, and the only place that starts them. What needs only the
-//! state is decided by the planner. docs/architecture.md lists each controller with its trigger.
+//! state is decided by the planner. docs/architecture.md lists each controller with its job.
 //!
 //! Most run in [`swarm_raft::while_leading`], which cancels them when the leadership ends. These do not:
 //! - The planning loop first learns the outcome of its last proposal.
 //! - A webhook request runs to its end, so that its outcome is recorded.
 //! - Quorum tracking, volume maintenance and the cleanup of one-off tasks have work on every manager.
+//!
+//! | controller | trigger |
+//! |---|---|
+//! | `alerts` | rules every 10 s, incidents every 5 s, heartbeats every minute; a stored message that is not sent yet |
+//! | `cluster_volumes` | a commit; a retry with backoff |
+//! | `deleted_volumes` | every 2 s |
+//! | `full_disks` | every 5 min |
+//! | `git_polling` | each source's interval; its webhook |
+//! | `image_replication` | a change of an image or a node; every minute |
+//! | `image_retention` | every minute |
+//! | `node_usage` | every 15 s |
+//! | `one_off_cleanup` | every 5 s |
+//! | `rebalance` | every 30 s, if enabled |
+//! | `responses` | every 5 s; every 250 ms while a new version is monitored |
+//! | `service_loads`, `stack_history`, `volume_maintenance` | every second |
+//! | `standby` | every second; the end of a fencing delay |
+//! | the member `acme` | a commit; the next renewal |
+//!
+//! To add a controller, add a module, start it here, and list it in both tables. Work that needs no I/O is a planner step
+//! instead.
 
 mod alerts;
 mod cluster_volumes;

@@ -2,6 +2,9 @@
 //! changes that were made without a deployment. While nothing changes, it does nothing.
 //!
 //! The history of a stack that `docker stack deploy` has created begins with an entry 1, marked as taken over.
+//!
+//! A stack's object is written at its first change, not at an upgrade, since the leader still has the state from before that
+//! change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

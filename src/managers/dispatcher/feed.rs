@@ -4,6 +4,9 @@
 //! All sessions are updated in rounds, whose rate falls with their number. The endpoints that nodes share change for all nodes
 //! with every task that starts or ends, so each diff is computed once for all sessions that need it. A few nodes that have
 //! tasks to start need not wait for a round.
+//!
+//! A round begins every 20 to 100 ms. The next version is published when all sessions have had their turns, so a busy manager
+//! sends fewer and larger diffs. The removal of an endpoint ends the pause after a slow round.
 
 use std::collections::BTreeSet;
 use std::pin::pin;

@@ -9,6 +9,8 @@
 //!
 //! The dispatcher makes no decisions, so a change of leader drops no session. A manager without contact to a
 //! leader closes its sessions, so that its agents switch to other managers before their leases expire.
+//!
+//! A manager that lags behind an agent catches up before it accepts the session.
 
 mod attachments;
 mod audit;

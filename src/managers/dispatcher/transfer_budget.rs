@@ -2,6 +2,9 @@
 //!
 //! When thousands of agents need their assignments at once, they are served in turn. Otherwise all transfers would be slow
 //! together, heartbeats would wait behind them, and the sessions that time out would ask for everything again.
+//!
+//! A diff above 32 KiB waits for its share of 16 MiB. It is sent in slices, because a gRPC stream keeps a buffer of the size of
+//! its largest message. An agent applies a diff only when it is complete, so names resolve throughout.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,6 +9,9 @@
 //! bincode cannot skip unknown fields, so it encodes only the envelope, whose layout changes only with the format number;
 //! the extensible parts are prost. Entries and snapshots have the cluster's format (`domain::format`), so a manager that
 //! does not support that format cannot take part by mistake. An unknown format is refused with a specific error.
+//!
+//! The floor is bincode, too. Node descriptions, the messages in tunnels to agents, and those between an agent and its reverse
+//! proxy are JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,6 +8,9 @@
 //! the changes that concern its tasks and networks. After a snapshot with the machine's memory, the manager does not wait for
 //! its nodes, and the changes that it makes in the first 2 s can hide as many lost ones. On a full disk, a second restart can
 //! lose the finding.
+//!
+//! Planning, the use cases and their controllers then stop. Sessions acknowledge heartbeats but send no assignments, until
+//! `node/recover` starts a new epoch.
 
 mod recorder;
 mod sent_positions;

@@ -6,6 +6,8 @@
 //!
 //! It takes over within a second. A query that the daemon was answering then is lost, and the container's resolver repeats it
 //! after 2 s. The fallback's answers are not counted in the metrics.
+//!
+//! The process pings the daemon only when it sees a query, so an idle node never wakes it.
 
 mod process;
 

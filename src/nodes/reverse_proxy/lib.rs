@@ -15,6 +15,9 @@
 //! `protocol`: the messages between agent and proxy · `config`, `service_ports` (pure): assignments → commands ·
 //! `process`: supervises the proxy process · `pid_files`: finds and signals earlier ones · `dashboard_socket`: the proxy's
 //! way to the managers · `traffic`: request totals · `server`: the code that runs in that process.
+//!
+//! The proxy serves a task only if network policy lets it reach every service that may respond
+//! (`the_proxy_serves_exactly_the_callers_that_may_reach_every_version`).
 
 mod config;
 mod dashboard_socket;

@@ -5,6 +5,9 @@
 //! threads serve clients, each with its own runtime and connections (`connection_balancer`, `fairness`). A request passes
 //! through `listen`, `serve`, `matcher`, `middleware`, `forward`, `pools` and `connect`. A call from another service
 //! passes through `service_calls` instead of `matcher` and `middleware`.
+//!
+//! A runtime that all threads share would take 20 % more time for a request. The process uses the system's allocator, because it
+//! is no faster with jemalloc.
 
 mod access_log;
 mod agent;

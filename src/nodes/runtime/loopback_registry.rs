@@ -5,6 +5,8 @@
 //!
 //! The engine requests only the blobs that it lacks. `agent/blobs` gets each through its manager, which selects a holder or a
 //! node with a cached copy (`dispatcher/blobs`).
+//!
+//! The engine pulls because `docker load` with missing layers behaves differently in the two image stores.
 
 use std::fmt::Debug;
 use std::fs::File;

@@ -1,4 +1,7 @@
 //! Limits the arenas of glibc's allocator, each of which keeps freed memory (docs/contributing/decisions.md#memory-growth).
+//!
+//! Setting `MALLOC_ARENA_MAX` instead of calling `mallopt` would need a second `exec` at each start. Helper processes keep the
+//! default.
 #![expect(unsafe_code, reason = "`mallopt` has no safe wrapper")]
 
 use nix::libc;

@@ -7,6 +7,8 @@
 //! This mode is for hosts without systemd. The supervisor exits when the daemon exits without error, and on SIGTERM,
 //! which it forwards. It also exits if another daemon holds the state directory or another supervisor runs: a forgotten
 //! second supervisor would restart a daemon that a user has stopped.
+//!
+//! The daemon needs a supervisor because it exits on any panic: a partly working manager is worse than a dead one.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;

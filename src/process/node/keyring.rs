@@ -16,6 +16,9 @@
 //!              or, while it was never locked, the 32 bytes of the data key: as releases without a
 //!              lock read and write it
 //! ```
+//!
+//! A manager that was down during a rotation still unlocks with its previous key. Enabling autolock later does not replace the
+//! data key; demoting and promoting the manager does.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,4 +1,17 @@
 //! The cluster object: its spec, CA, join tokens and data format version.
+//!
+//! Each field has one writer:
+//!
+//! | field | writer |
+//! |---|---|
+//! | `spec`, `autolock` | `app` |
+//! | `spec.access` | `app/access/accounts` |
+//! | `spec.admission_webhooks` | `app/admission_webhooks` |
+//! | `spec.last_restore` | `node/recover`; shortened by `planner/nodes/rejoin` and `app/nodes` |
+//! | `format` | `planner/format`, and for an outdated one `raft/outdated_format` |
+//! | `trust`, `authority` | `app` starts a rotation, and `planner/rotation` finishes it |
+//! | `firing`, `notifications` | `controllers/alerts`; the outcome of a test: `app/alerts` |
+//! | `volume_restores` | `app/volumes/pending_restores` |
 
 pub mod admission_webhook;
 pub mod alert;

@@ -2,6 +2,9 @@
 //!
 //! The replicated state holds one small [`ClusterImage`] for each. The configs and layers are blobs: files on the nodes,
 //! named by their digest, which never enter the Raft log. Specs name such an image `swarm.invalid/REPOSITORY@DIGEST`.
+//!
+//! `app/cluster_images/commit` writes the record, and `controllers/image_replication` also its `holders`. It is removed by
+//! `swarm image rm` or by `controllers/image_retention`.
 
 pub mod blob_store;
 pub mod content;

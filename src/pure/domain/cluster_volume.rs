@@ -3,6 +3,8 @@
 //! The record of a volume lists its attachments and the tasks that may be using each of them. The planner adds and releases
 //! both (`planner/volumes/cluster_volumes`). The leader makes the CSI calls that follow from the record
 //! (`state/cluster_volumes/operations`). Node-local volumes and their claims are in `domain/volume`.
+//!
+//! `controllers/cluster_volumes` writes the results of those calls, and `app/cluster_volumes` the rest of the record.
 
 pub mod csi;
 pub mod mount;

@@ -1,6 +1,9 @@
 //! Sorting and building maps with little generated code (docs/contributing/decisions.md#generic-code).
 //!
 //! The standard library compiles a whole sort for each comparison closure, and for each iterator that is collected into a map.
+//!
+//! Maps stay B-trees. A sorted `Vec` has less code, but filling it takes quadratic time, and most maps grow with the cluster or
+//! with a user's file.
 
 pub mod table;
 

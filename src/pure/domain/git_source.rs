@@ -1,4 +1,7 @@
 //! Git sources: the branch of a git repository that a stack follows, and the state of its deployment.
+//!
+//! `app/stacks/git_sources` writes a git source, and `node/recover` may pause it. `controllers/git_polling` writes the results in
+//! its `status`.
 
 mod advice;
 mod names;

@@ -1,4 +1,8 @@
 //! Overlay networks, their subnets, and each node's gateway in them.
+//!
+//! `app` writes a network, and `planner/networks/addresses` its `cursor`. `app` begins its removal, and `planner/networks` ends
+//! it. A node's gateway is written by `planner/networks/allocate` in the default network, and by `planner/networks/gateways` in
+//! the others.
 
 pub mod ambiguous_names;
 pub mod endpoint;

@@ -1,4 +1,17 @@
 //! A node: a machine enrolled in the cluster.
+//!
+//! Each field has one writer:
+//!
+//! | field | writer |
+//! |---|---|
+//! | `spec` | `app`; the role of a leaving manager: `ca/members`; labels after a restore: `planner/nodes/rejoin` |
+//! | `description`, `status.addr` | the dispatcher |
+//! | `status.reachability` | `planner/nodes/liveness` |
+//! | `status.hold` | `planner/nodes/holds` |
+//! | `manager.raft_id` | `apply` |
+//! | `manager.membership`, `manager.silent` | `planner/nodes/membership` |
+//! | `certified` | `ca` |
+//! | `trust` | `apply`, from what the agent confirms |
 
 pub mod advice;
 pub mod assignment;

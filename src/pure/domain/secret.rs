@@ -1,4 +1,7 @@
 //! Secrets and configs: small files for containers.
+//!
+//! `app` writes them, and `acme` the secrets with HTTPS certificates. `SecretOrConfig::sent_by` sets `is_unconfirmed`, and
+//! `state/access/system_secrets` sets `protected_for` in each proposal.
 
 pub mod database_password;
 pub mod masking;

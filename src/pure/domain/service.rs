@@ -1,4 +1,25 @@
 //! A service: its spec as the user wrote it, the versions of the spec, and its recorded state.
+//!
+//! Each field has one writer. Where a row lists several fields separated by slashes, the writers are in the same order.
+//!
+//! | field | writer |
+//! |---|---|
+//! | the spec | `app`; a rollback: `planner/update` |
+//! | `SpecVersion.route_claims` | `state/network/route_claims`, when `app` proposes a version or `planner/update` rolls back |
+//! | `SpecVersion.unmounted` | `state/volumes/unmounted`, with each version |
+//! | `deployer_rules`, `SpecVersion.volume_limits` | `state/access/authorship`, for each proposal; a rollback copies the limits |
+//! | `SpecVersion.restricted_images` | `state/images/restricted`, for each proposal |
+//! | `update` | `planner/update` |
+//! | `removing` | `app`; for a standalone container `dispatcher/attachments`, or `planner/modes/attachment` once it is gone |
+//! | `trial` | `domain/service/versions` with each version; `planner/update/version_health` |
+//! | `job` / its start time | `domain/service/versions` with each version / `planner/modes/job` |
+//! | `cron_history` | `planner/modes/job/cron` |
+//! | `autoscale` / `scaled` | `app` / `planner/scale`; an explicit scale: `app/services/scaling/explicit` |
+//! | `instances` / their health and expiry | `app` / `planner/modes/instances` |
+//! | `denied_rollback` | `state/access/rollback`, for each version that `app` proposes |
+//! | `rules` | `app/networks/rules` |
+//! | `slot_commands` | `app`, until `planner/slots/slot_commands` has applied it |
+//! | `virtual_ips` / `ports` | `planner/networks/allocate` / `planner/networks/publish` |
 
 pub mod action;
 pub mod autoscale;

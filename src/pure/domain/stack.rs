@@ -2,6 +2,15 @@
 //!
 //! The [`Stack`] itself is small. The files and service specs of its deployments are [`StackContent`] objects, which are
 //! addressed by their digest, so that deployments share what has not changed.
+//!
+//! Each field has one writer:
+//!
+//! | field | writer |
+//! |---|---|
+//! | `variables`, `unconfirmed_variables`, `DeployRecord.removed_variables` | `app/stacks/stack_variables` |
+//! | `paused_hosts` | `app/routes/pauses` |
+//! | `retentions` | `state/access/retention`, for each proposal |
+//! | `deploys`, `StackContent` | `app/stacks/stack_history`, which also removes the secrets and configs of expired deployments |
 
 mod content;
 mod deploy_record;

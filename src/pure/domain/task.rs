@@ -3,6 +3,21 @@
 //! A task record is small (about 200 bytes): it refers to the version of its service's spec and never copies the spec.
 //! `node` is set once, and `status` only advances in the order of [`TaskState`]. A task that has ended is replaced, never
 //! restarted.
+//!
+//! Each field has one writer:
+//!
+//! | field | writer |
+//! |---|---|
+//! | `spec`, `slot`, `restarts` | the step that creates the task; for an imported service `app/services/import` |
+//! | `node`, `devices`, `cluster_volumes` | `global` or `schedule`; an import's preferred volumes: `app/services/import` |
+//! | `addresses` | `planner/networks/allocate` |
+//! | `volumes` | `planner/volumes/claims` |
+//! | `desired` | the planner's steps; the start of a one-off task: `app/services/one_off` |
+//! | `status` | the agent; `orphaned`: `planner/nodes/drain` |
+//! | `run` | `planner/modes/job/cron` |
+//! | `paused` | `app` |
+//! | `is_fencing_exempt` | `planner/nodes/fencing_exemptions` |
+//! | `is_retained` | `planner/slots/retained_failures` |
 
 pub mod attachment;
 pub mod check_output;

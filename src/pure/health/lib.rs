@@ -2,6 +2,19 @@
 //!
 //! All functions are pure. Their inputs are this node's copy of the replicated state and its local status; `api` collects
 //! the inputs, runs the checks periodically and notifies users.
+//!
+//! Invariants, with their tests:
+//!
+//! - A command that waits succeeds only if its own version runs (`tests/operator/superseded_waits.rs`,
+//!   `no_superseded_deployment_is_recorded_as_succeeded`).
+//! - A command succeeds only if the site then serves or the command reports its errors, and a site that keeps failing has an
+//!   alarm (`tests/operator/responses/sequences.rs`).
+//! - A backup is called restored only if it has passed a restore test, and a failed test is an alarm
+//!   (`tests/operator/restore_tests.rs`).
+//! - The dashboard shows an object as troubled exactly if a problem concerns it (`tests/operator/indicators.rs`).
+//! - The output of a failed check is stored beside the task's error, and reaches only readers of the logs and alerts without a
+//!   condition (`the_output_of_a_check_reaches_only_those_who_may_read_the_logs`,
+//!   `an_alert_has_the_error_of_a_task_without_the_output_of_its_check`).
 
 mod accounts;
 pub mod alarm;

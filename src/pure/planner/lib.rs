@@ -16,6 +16,15 @@
 //! preemption could make room for a pending task.
 //!
 //! The crate is pure: no async, no clock, no randomness. Ids come from `LeaderObservations::seed`.
+//!
+//! Invariants, with their tests:
+//!
+//! - Any prefix of a plan is valid. After a plan of up to 5,000 new tasks for a service, or 20 for a node, nothing is left to
+//!   plan. Neither the dirty set nor the caches change the result (`plan_holds`).
+//! - Everything that must survive an election is in the state (`whatever_happens_the_invariants_hold`).
+//! - A device belongs to at most one unfinished task (`no_sequence_of_commands_shares_or_leaks_a_gpu`).
+//! - A cluster volume is never shared against its access mode, taken from a container or an unfenced node, or leaked
+//!   (`no_sequence_of_commands_shares_or_leaks_a_cluster_volume`).
 
 mod dirty;
 mod facts;

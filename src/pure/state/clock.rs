@@ -2,6 +2,13 @@
 //!
 //! The dates that were recorded while cluster time was ahead are set back with it, except those of audit records. Timers keep
 //! the time that they had left. After a step back of over three hours, cron jobs follow the new time at once.
+//!
+//! With volume failover, an idle leader writes an entry in each interval of the standby copies' updates, and at least every 20 s.
+//! That also reveals a disk that hangs. A longer gap in the log does not age a standby copy: no leader can have renewed a lease
+//! in it, and the standby node records its own renewals on disk.
+//!
+//! Setting the time back is one change in the log. The control loop then starts anew, as after an election, so no fence gets
+//! shorter.
 
 use std::sync::Arc;
 use std::time::Duration;

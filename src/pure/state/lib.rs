@@ -6,6 +6,22 @@
 //!
 //! Determinism: `apply` computes from the state, the command and its log position alone. No clock
 //! (time is `Command::proposed_at`, made monotonic by `clock`), no randomness, no hash order.
+//!
+//! `apply` itself sets each object's `meta`, the state's `clock` and `position`, and the timestamps when the clock is set back.
+//! Task status and trust only advance.
+//!
+//! Invariants of the rules in this crate, with their tests:
+//!
+//! - Volumes fail over together, after their writers have stopped, and within the maximum age
+//!   (`volumes_fail_over_only_to_recent_copies_and_after_fencing`, `a_volume_fails_over_only_once_its_lease_has_expired`).
+//! - A cluster image that a spec version names has a record, and its blobs are not swept
+//!   (`no_image_that_a_service_or_a_rollback_needs_is_removed`).
+//! - No node gets a retention that is shorter than an admin's
+//!   (`an_earlier_retention_of_a_deployer_prunes_nothing_once_an_admin_has_set_a_longer_one`).
+//! - No automatic rollback restores what the update's author may not deploy
+//!   (`no_automatic_rollback_restores_what_the_updates_author_may_not_deploy`).
+//! - No deployment or rollback gives a task a value that `secret set` has replaced
+//!   (`no_deployment_or_rollback_revives_a_replaced_value`).
 
 mod access;
 mod apply;

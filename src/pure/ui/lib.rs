@@ -1,6 +1,16 @@
 //! The files of the dashboard, which are embedded in the program. `api/dashboard/files` serves them below `/ui/`.
 //!
 //! The crate is pure, and a test checks that its table (`files`) lists every file that a browser can load.
+//!
+//! The files are ES modules, whose types are in comments. `api-types.d.ts` declares the API's bodies that they import, and
+//! `scripts/fix.sh` generates it from `api_types`. A new file needs a line in `files.rs`.
+//!
+//! | folder | content |
+//! |---|---|
+//! | `lib` | requests, polling (`resource`), the live state (`cluster`), addresses, permissions (`session`), formats |
+//! | `components` | what pages share, such as `table`, `form`, and `action`, the dialog through which every change is made |
+//! | `pages` | one folder for each subject; `sections.js` maps addresses to them |
+//! | `vendor` | third-party libraries, with licences and checksums; `scripts/dashboard/vendor.sh` renews them |
 
 #[cfg(test)]
 mod declaration_tests;

@@ -1,5 +1,8 @@
 //! Protects the data of a service that is renamed in the files. To the cluster, that is one service more, and one that is no
 //! longer in the files.
+//!
+//! Only the client knows that a service has left the files. So it refuses the second writer, or removes the old service first: a
+//! renamed service never writes beside its old self (`tests/operator/renames.rs`).
 
 use anyhow::ensure;
 use swarm_domain::ServiceSpec;

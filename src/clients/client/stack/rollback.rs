@@ -7,6 +7,8 @@
 //! | the stack as a failed deployment has found it | `deploy --atomic`, git | `failed` |
 //!
 //! `order` gives all of them the order and the waits of `depends_on`.
+//!
+//! A rollback removes nothing that is older than the change that it undoes (`tests/operator/stack_rollbacks.rs`).
 
 pub(super) mod failed;
 mod order;

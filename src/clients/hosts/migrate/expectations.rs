@@ -1,6 +1,9 @@
 //! Records which ports and names answer in Docker Swarm, and finds those that no longer do.
 //!
 //! Names are tested only on hosts with `nsenter`, `unshare` and glibc's `getent`.
+//!
+//! The check of a port only ends the connection. A request could be stored by a log collector, and a mere connection also
+//! succeeds at the engine's reservation of a port.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;

@@ -4,6 +4,8 @@
 //! Serving a client is cheap: the parts that two state snapshots share are skipped, and changes that are close in time
 //! are sent as one line. A client that reconnects soon with `?since=REVISION`, the revision of its last line, gets only
 //! the changes since then. With `?health=true`, every line also has the health report on the same state.
+//!
+//! The longer a report takes, the longer the stream pauses, up to 3 s.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

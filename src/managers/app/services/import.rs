@@ -2,6 +2,8 @@
 //!
 //! They are committed with the service, so that the planner never sees it without them: a volume claim keeps a replica with
 //! its data, a move command places its first task, and an ended task keeps a finished job from running again.
+//!
+//! The service keeps its virtual IPs, and new addresses begin in the largest gap between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -2,6 +2,9 @@
 //!
 //! A restore is given up if its node stays away for 15 minutes, if the volume has moved, or after a day. A request's passphrase
 //! is only in the memory of the node's daemon. A user's own load command is repeated only if a snapshot precedes it.
+//!
+//! `controllers/volume_maintenance` takes such a restore over. The record lacks the user's passphrase, which would otherwise stay
+//! in the Raft log and in the cluster's backups.
 
 use std::sync::Arc;
 use std::time::Duration;

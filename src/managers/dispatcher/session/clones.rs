@@ -1,4 +1,7 @@
 //! Keeps the clone of a host from taking the session, and with it the tasks, of the original.
+//!
+//! Only the first session of a process is checked, because the query could outlast the lease of a node whose address has changed.
+//! Sessions that keep replacing each other count as clones only if they come from different processes or addresses.
 
 use swarm_domain::node::usage::{UsageQuery, UsageReportKind};
 use swarm_wire::node::Hello;

@@ -9,6 +9,8 @@
 //! A power failure may leave a database unreadable, but never a journal, and a commit waits for the journal only.
 //! Releases without a journal use the database, which is complete after a clean shutdown. If they wrote to it, the
 //! journal is the incomplete copy, so the caller of [`open`] decides between copies that differ.
+//!
+//! The database is updated at most every 50 ms.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,5 +1,7 @@
 //! Fetches the cluster images of a service's new version while this node still runs its old tasks, and reports the outcome
 //! in the node's description. The managers add the new version to the node's assignments for that purpose.
+//!
+//! Preparing the new task beside the old one is no alternative, since host ports, volumes and reservations often rule it out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,9 @@
 //! Probes other nodes and their tasks through the overlay network, for `routing` and for the alarm about blocked ports.
 //!
 //! It needs no manager. `targets` lists what can be probed; `schedule` decides what is probed when, and what the results mean.
+//!
+//! Tasks are probed instead of being announced by their nodes. That needs no protocol between workers, and works while the other
+//! daemon hangs.
 
 mod schedule;
 mod targets;

@@ -6,6 +6,8 @@
 //!
 //! A probe writes one byte every 5 s, outside the volume's files. A disk is full below 1 MiB of free space, or below 64 MiB once
 //! the service has ended. A volume leaves a full disk only for a standby node that is not short of space itself.
+//!
+//! A failover loses writes, so a disk counts as hung only after 20 s, and as failing only for `EIO` and `EROFS`.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};

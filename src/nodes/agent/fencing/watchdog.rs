@@ -10,6 +10,10 @@
 //! `table` (pure) decides, `renewal` talks to other nodes, `containers` to the kernel, and `process` to the daemon. Without a
 //! process, as in tests: create a [`LeaseWatchdog`] over an implementation of [`WriterContainers`], spawn [`LeaseWatchdog::run`],
 //! and implement [`WatchdogLink`] with [`LeaseWatchdog::handle`].
+//!
+//! The standby node listens on TCP port 2378 of its address in the default network, with mutual TLS. Probes only postpone a
+//! failover, by one lease at most. A node lifts a deadline only after the managers have committed that it will, and reports a
+//! deadline only after it has set it.
 
 pub(super) mod config;
 mod containers;

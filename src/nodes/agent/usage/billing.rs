@@ -3,6 +3,8 @@
 //!
 //! As with `history`, a failed write is not reported as an error: the data is lost, and so is the
 //! last minute before a crash.
+//!
+//! The day's totals of every service stay in memory until midnight UTC, so each new service name or set of labels adds a little.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

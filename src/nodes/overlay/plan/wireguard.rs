@@ -11,6 +11,8 @@
 //!
 //! One-to-one NAT translates only the outer packets. Inside the tunnel, such a node therefore uses its public address, which
 //! the tunnel's interface holds.
+//!
+//! Translating addresses inside the tunnel with nftables would depend on how each kernel checksums offloaded VXLAN packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

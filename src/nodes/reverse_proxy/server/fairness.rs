@@ -2,6 +2,10 @@
 //!
 //! When no core is free, the kernel may queue a worker thread that wakes behind another worker thread. The running thread
 //! finds new work on every poll and keeps the core for milliseconds, while all clients of the queued thread wait.
+//!
+//! On two cores at half load, yielding lowers the 99th percentile by a quarter and raises the median by up to a third. If another
+//! program saturates one of the cores, it raises the 99th percentile by a quarter instead. Pinning the threads to cores would
+//! raise it by half in that case.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! A pause can freeze an `exec` that is just starting, such as a health check. Docker Engine 20.10 holds a lock until that has
 //! started, and then answers no request about the container any more, not even one to unpause or kill it.
+//!
+//! A process that waits for a dead disk can be neither frozen nor ended. With `SIGKILL` pending it never runs again, which counts
+//! as its end.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;

@@ -2,6 +2,9 @@
 //!
 //! The engine lists the host name with all of them, in random order, and C libraries differ in whether they prefer IPv6. A server
 //! that binds to its host name would listen on any one. Such a task therefore mounts a file that has only its primary address.
+//!
+//! An extra host would not do: it cannot name the default host name, which is the container's ID, and glibc would still prefer
+//! the IPv6 address.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

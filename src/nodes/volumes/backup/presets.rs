@@ -11,6 +11,9 @@
 //! because constraints and indexes often use functions that rely on that. It does not dump `ALTER SYSTEM`, `ALTER ROLE ALL` or
 //! `GRANT … ON PARAMETER`. The preset `mysql` fails on a line break in a database's name. The dump of `redis` passes through the
 //! container's `/tmp`, or `/dev/shm` if that is read-only. During its switch, the server refuses writes, and briefly reads.
+//!
+//! A PostgreSQL load searches the schema `public`. The empty search path of `pg_dump` would not keep a database's users from
+//! running code during a load either: the functions of their constraints run as the loading superuser.
 
 use swarm_domain::backup::preset::DatabasePreset;
 

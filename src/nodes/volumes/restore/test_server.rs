@@ -9,6 +9,8 @@
 //! It has idle priority, or the lowest weight before Linux 5.15, and the lowest I/O weight, which needs a scheduler such as BFQ.
 //! The daemon reads and decompresses the backup at its own priority. The server gets at most the service's memory limit, and no
 //! swap. A tenth of the disk stays free, at most 10 GiB.
+//!
+//! The file is read twice, so that damage is not blamed on the server, nor a lost connection on the backup.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -8,6 +8,9 @@
 //!
 //! `swarm node advertise` fails if the cluster has not recorded the address after 10 s. If the node reaches no leader, it only
 //! warns, and the address is recorded later.
+//!
+//! A node follows its host's address if there is exactly one candidate to replace the old one. The managers' addresses are in the
+//! replicated state, and Raft's own member list follows it. A quorum must stay reachable at the known addresses.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

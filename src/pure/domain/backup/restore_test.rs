@@ -1,5 +1,10 @@
 //! Restore tests: a node loads a stored dump into a throwaway server, to find out whether it can be restored. This module
 //! decides which backups are tested, and what their results mean.
+//!
+//! The node clones the live container instead of creating a task (`runtime/throwaway`). The test so has the same image and
+//! secrets, and needs no manager. The node loads the stored file (`volumes/restore/test_server`), writes the result beside it,
+//! and reports the newest result with the volume. `health/volumes/copies` raises the alarm. A test that could not run is no
+//! alarm, because no backup is worse for it.
 
 use std::fmt;
 use std::time::Duration;

@@ -10,6 +10,15 @@
 //! | up to 500 | 512 ms | 3.4 s | 12 s |
 //! | up to 2,500 | 1,024 ms | 5.8 s | 16 s |
 //! | more | 3,072 ms | 15 s | 25 s |
+//!
+//! Some timings grow with the number of nodes:
+//!
+//! | timing | up to 250 | above 250 | above 500 | above 2,500 |
+//! |---|---|---|---|---|
+//! | a manager without a leader closes its sessions (with fenced tasks at most 3.85 s) | 0.85 s | 2.8 s | 6.7 s | 12.5 s |
+//! | mean delay before an agent replaces a closed session | 25 ms | 0.3 s | 1 s | 2.9 s |
+//! | a new leader's grace period | 3 s | 5 s | 9 s | 18 s |
+//! | longest time from a task's removal from DNS to its stop | 1 s | 2 s | 4 s | 4 s |
 
 use std::time::Duration;
 

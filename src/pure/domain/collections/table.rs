@@ -1,6 +1,9 @@
 //! An ordered, structurally shared map: cloning takes O(1) and a change takes O(log n), whatever the number of clones.
 //! Comparing two versions of one table takes time proportional to the changes between them. No other module uses the
 //! underlying map crate.
+//!
+//! A change copies a leaf of the tree, and touches the reference count of each row in it, so leaves have only 16 rows. Commands
+//! that are applied together copy a leaf only once, and a manager that catches up applies many entries together.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -1,4 +1,10 @@
 //! The keys and descriptions of all `swarm.*` labels, by family.
+//!
+//! To add a label:
+//!
+//! 1. Add its key and description here, and use the constant everywhere.
+//! 2. For a new family, the compiler shows the matches to extend in `rules`. Parse a duration with `DurationSyntax::Extended`.
+//! 3. Regenerate the label reference with `UPDATE_EXPECT=1 cargo test -p swarm-domain reference_page`.
 
 use super::LabelDefinition;
 

@@ -1,5 +1,17 @@
 //! The host on which a command in a message must be run. Messages reach the command line as text, so [`CommandHost`] both
 //! writes these words and reads them back.
+//!
+//! To add a command to a message:
+//!
+//! 1. Put it in backticks, with placeholders in capitals. Quote users' text with `domain/text/shell`, and name nodes and volumes
+//!    with `state/references`. If a flag replaces a list or a label, repeat the present entries.
+//! 2. Write a `CommandHost` after a command for another host. `console/advice` adds the user's `--host` or `--context` to the
+//!    other commands, or marks them with the role that the user lacks.
+//! 3. Add a case that pastes it to `tests/operator/pasted_advice`, or to `tests/e2e/pasted_advice` if it needs hosts.
+//!    `tests/support/advice_cases.rs` describes the format, and `tests/e2e/pasted_advice/alarms.rs` accounts for every kind of
+//!    alarm.
+//! 4. Run `cargo test --test operator pasted_advice`. It also parses each `swarm` command in the source's messages, and runs
+//!    those that only read. The short tier plays at most 24 cases.
 
 use std::fmt;
 

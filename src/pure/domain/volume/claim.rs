@@ -2,6 +2,19 @@
 //!
 //! Each slot (replica) of a service has one volume claim for each of its volumes. Slots that share a copy have claims
 //! with the same node and volume; these claims agree in all fields that describe the copy, and change together.
+//!
+//! Each field has one writer:
+//!
+//! | field | writer |
+//! |---|---|
+//! | a new claim, `role`, `presence`, `usage` | `planner/volumes/claims`; for an imported service `app/services/import` |
+//! | `node`, `data_set`, `superseded`, `detached` | the same for a new volume; `app/volumes` for a move, use, restore or detach |
+//! | `standby` | `app/volumes/standby` |
+//! | `maintenance`, `switch` | `app/volumes/moves` and `app/volumes/replacement` |
+//! | `failover`, `last_failover`; the standby copy and the move of a failover | `controllers/standby/failover` |
+//! | the failover policy that a command sets | `app/volumes/failover` |
+//! | `vanished_in_use` | `app/volumes/deleted`, when the service is removed |
+//! | the claim's removal with its volume | `app/volumes/space` and `app/volumes/deleted` |
 
 use super::data_set::VolumeDataSetId;
 use super::failover::{FailoverPolicy, FailoverRecord};

@@ -9,6 +9,9 @@
 //! The wait counts from the node's last heartbeat, or from the last election if that was later. Other nodes neither call a
 //! fenced task that resumes with its virtual machine, nor accept new connections from it; clients on its own host still reach
 //! it.
+//!
+//! The node counts from sending the last heartbeat that a leader with a quorum has acknowledged. The leader counts from receiving
+//! it, or from its own election.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

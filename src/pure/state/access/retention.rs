@@ -8,6 +8,9 @@
 //!
 //! A backup that a deployer makes by hand expires like the others, but displaces none of them. An empty file `NAME.deployer`
 //! marks it.
+//!
+//! It is left out of their assignments, not replaced with the admin's, whose number may cover less time with the other schedule.
+//! Refusing the admin's deployment instead would not cover old tasks or an automatic rollback.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! A form keeps the file's comments, order and style. A setting that services share through a YAML anchor is copied, so that
 //! only the chosen service changes. External volumes, and routes that services share through `extends`, need the editor.
+//!
+//! `manifest/without_folder/editor` finds the file in which each setting takes effect, and `yaml/rewrite` changes its text. The
+//! browser applies the result like any edited file.
 
 mod backup;
 mod database;

@@ -1,4 +1,6 @@
 //! The versions of the secrets and configs whose content is in a stack's files.
+//!
+//! The client finds out whether a secret still matches its file by sending an update that is rejected either way.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,9 @@
 //!
 //! `POST /session` turns the connection around: the engine then makes gRPC calls on it. It takes other ways for the calls that
 //! are not implemented here, and fetches tokens itself.
+//!
+//! The engine's BuildKit ignores `X-Registry-Config`, and pulling the base images beforehand would mean evaluating the
+//! Dockerfile. The API of Engine 29 marks `/session` as deprecated.
 
 use std::sync::Arc;
 

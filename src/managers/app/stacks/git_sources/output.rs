@@ -1,4 +1,6 @@
 //! The output of a running deployment from git, to which its process and its builds write.
+//!
+//! The leader copies it into the git source's status every few seconds, so that any manager can show it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

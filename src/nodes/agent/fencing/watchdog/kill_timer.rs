@@ -3,6 +3,8 @@
 //! The kernel's packet deadline does not stop writes to a mount, and the kernel has no timer that kills another process's
 //! container. So a shell sleeps until the deadline. It shares no executable, name or cgroup with the daemon, and outlives a
 //! `pkill -9 -f swarm` and a `systemctl kill swarm`. The deadline is in a file, through which a later watchdog takes over.
+//!
+//! `F_SETSIG` is no alternative: a container's process 1 ignores a `SIGKILL` that comes from it.
 
 use std::collections::BTreeSet;
 use std::io;

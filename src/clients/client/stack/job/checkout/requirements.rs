@@ -1,4 +1,8 @@
 //! Finds all that keeps a commit from being deployed, so that a user does not learn of it in one attempt after another.
+//!
+//! Before it builds, the job compares the stack with its limits, and finds the other problems in dry runs. The git source stores
+//! the missing permissions for an admin, beside the missing variables and secrets (`missing_inputs`).
+//! `state/access/backup_labels` and `api/extensions/git_builds` enforce the permissions.
 
 use std::collections::BTreeSet;
 
