@@ -54,8 +54,8 @@ type CommandHelp = (Vec<String>, String);
 fn help_of_tree(words: Vec<String>) -> Vec<CommandHelp> {
     let arguments: Vec<_> = words.iter().map(String::as_str).chain(["--help"]).collect();
     let help = printed(&arguments);
-    let listed =
-        help.lines().skip_while(|it| *it != "Commands:").skip(1).take_while(|it| !it.is_empty());
+    let groups = help.split("\n\n").filter_map(|section| section.split_once("ommands:\n"));
+    let listed = groups.flat_map(|(_, group)| group.lines());
     let names = listed.filter_map(|line| line.get(2..)?.split(' ').next());
     let children = names.filter(|it| !["", "help"].contains(it));
     let below: Vec<_> =

@@ -8,6 +8,7 @@ mod can;
 mod list;
 mod provider;
 
+use std::fmt;
 use std::path::Path;
 
 use anyhow::Context;
@@ -206,6 +207,13 @@ enum RoleGrantAction {
 }
 
 impl RoleGrantAction {
+    fn sentence(self, what: impl fmt::Display, holder: &str) -> String {
+        match self {
+            Self::Grant => format!("Granted {what} to {holder}"),
+            Self::Revoke => format!("Revoked {what} from {holder}"),
+        }
+    }
+
     /// Returns the `grant` and `revoke` fields of an API request that changes roles. The given value goes into the field
     /// for this action (grant or revoke); the other field is `None`.
     const fn fields<T>(self, grant: T) -> (Option<T>, Option<T>) {
@@ -228,7 +236,7 @@ impl UserCommand {
             Self::Rm(AccountNamesArgs { names }) => {
                 for name in &names {
                     ctx.client.remove_account(name).await?;
-                    ctx.out.line(name)?;
+                    ctx.out.changed(name, format_args!("Removed account {name}"))?;
                 }
                 Ok(())
             }
@@ -244,7 +252,8 @@ impl AccountNamesArgs {
         for name in &self.names {
             let status = ctx.client.update_account(name, &request).await?;
             warn_of_port_error(ctx, &status)?;
-            ctx.out.line(name)?;
+            let verb = if disabled { "Disabled" } else { "Enabled" };
+            ctx.out.changed(name, format_args!("{verb} account {name}"))?;
         }
         Ok(())
     }
@@ -255,7 +264,7 @@ impl AddUserArgs {
         let Self { name, program, bundle } = self;
         ctx.client.create_account(&CreateAccountRequest { name: name.clone(), program }).await?;
         if program {
-            ctx.out.line(&name)?;
+            ctx.out.changed(&name, format_args!("Created account {name}"))?;
             ctx.out.note(format_args!(
                 "Next: `swarm grant {name} viewer`, then `swarm token create {name}`"
             ))?;
@@ -374,7 +383,7 @@ impl TokenCommand {
             Self::Rm(RevokeAccountCredentialsArgs { name, keys }) => {
                 for key in &keys {
                     ctx.client.remove_key(&name, key).await?;
-                    ctx.out.line(key)?;
+                    ctx.out.changed(key, format_args!("Revoked {key} of account {name}"))?;
                 }
                 Ok(())
             }
@@ -433,11 +442,12 @@ impl GrantArgs {
             let to = Entitlement::Role(grant);
             return provider::update_claim_grant(ctx, change, &self.name, self.claims, to).await;
         }
+        let sentence = change.sentence(&grant, &self.name);
         let (grant, revoke) = change.fields(grant);
         let request = UpdateAccountRequest { disabled: None, grant, revoke };
         let status = ctx.client.update_account(&self.name, &request).await?;
         warn_of_port_error(ctx, &status)?;
-        ctx.out.line(&self.name)?;
+        ctx.out.changed(&self.name, sentence)?;
         Ok(())
     }
 }

@@ -67,6 +67,7 @@ use crate::secrets_and_configs::SecretOrConfigCommand;
 use image::{ImageCommand, login};
 use network::NetworkCommand;
 use node::{NodeCommand, rebalance};
+use parsing::command_groups::with_command_groups;
 use parsing::flag_syntax::with_docker_flag_syntax;
 use route::RouteCommand;
 use service::ServiceCommand;
@@ -154,13 +155,18 @@ pub fn parse(mut arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
 }
 
 fn matches(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
-    let is_help = |error: &clap::Error| error.kind() == ErrorKind::DisplayHelp;
+    let is_help = |error: &clap::Error| {
+        matches!(
+            error.kind(),
+            ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+        )
+    };
     let help = match with_docker_flag_syntax(Cli::command()).try_get_matches_from(arguments) {
         Err(error) if is_help(&error) => error,
         read => return read,
     };
     // Help is rendered without the `[=<BOOL>]` suffix on boolean flags, which only scripts need.
-    let plain = Cli::command().try_get_matches_from(arguments).err();
+    let plain = with_command_groups(Cli::command()).try_get_matches_from(arguments).err();
     Err(plain.filter(is_help).unwrap_or(help))
 }
 
@@ -184,14 +190,13 @@ pub fn run(command: ParsedCommand) -> u8 {
     max_term_width = 100,
     args_override_self = true,
     after_help = "Examples:
-  swarm init                                           create a cluster on this machine
-  swarm init ssh://root@host-1                         install swarm on a host and create one there
-  swarm service create --name web --replicas 3 nginx   run a service
-  swarm service ps web                                 list the service's tasks
-  swarm stack deploy -c stack.yml shop                 deploy a stack from a Compose file
+  swarm init ssh://root@host-1                         install swarm on a host, create a cluster
+  swarm stack deploy shop                              deploy compose.yaml as the stack shop
+  swarm service create --name web --replicas 3 nginx   run a single service
+  swarm status                                         see what is wrong, and what to do
   swarm node add ssh://root@host-2                     add a host to the cluster
-  swarm migrate ssh://root@manager-1                   take over a running Docker Swarm
 
+Run `swarm COMMAND --help` for more information on a command.
 `docker -H unix:///run/swarm/swarm.sock` also works. Exit status: 0 success, 1 error, 2 usage error."
 )]
 struct Cli {
@@ -212,11 +217,11 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "a process parses one command")]
 enum CliAction {
-    /// Initialize a swarm
+    /// Create a cluster, on a host over SSH or on this machine
     Init(swarm::membership::InitArgs),
-    /// Join a swarm as a node and/or manager
+    /// Join this machine to a cluster, as a worker or a manager
     Join(swarm::membership::JoinArgs),
-    /// Leave the swarm
+    /// Remove this machine from its cluster
     Leave(swarm::membership::LeaveArgs),
     /// Manage join tokens
     JoinToken(swarm::admin::JoinTokenArgs),
@@ -226,12 +231,12 @@ enum CliAction {
     Unlock(swarm::admin::UnlockArgs),
     /// Manage the unlock key
     UnlockKey(swarm::admin::UnlockKeyArgs),
-    /// Create, verify and restore backups of the swarm's state
+    /// Create, verify and restore backups of the cluster's state
     #[command(subcommand)]
     Backup(BackupCommand),
     /// Recover from a loss of quorum by making this node the only manager
     Recover(swarm::recovery::RecoverQuorumArgs),
-    /// Update the swarm
+    /// Change the cluster's settings
     Update(swarm::admin::SwarmUpdateArgs),
     /// Upgrade swarm on all nodes over SSH
     Upgrade(hosts::UpgradeArgs),
@@ -260,9 +265,9 @@ enum CliAction {
     Can(CheckPermissionArgs),
     /// Search and verify the audit log
     Audit(AuditArgs),
-    /// Show the health of the swarm and list any problems
+    /// Show the cluster's health, its problems and what to do about them
     Status(status::StatusArgs),
-    /// Manage alerts
+    /// Manage alerts, which report problems by chat or mail
     #[command(subcommand)]
     Alert(AlertCommand),
     /// Serve the web dashboard on this machine, or publish it at a host name
@@ -273,7 +278,7 @@ enum CliAction {
     Top(top::TopArgs),
     /// Report the past resource usage of services, for billing
     Usage(usage::UsageReportArgs),
-    /// Display information about this node and its swarm
+    /// Display information about this node and its cluster
     Info(info::InfoArgs),
     /// Show the client and daemon versions
     Version(info::VersionArgs),
@@ -283,18 +288,18 @@ enum CliAction {
     /// Internal commands that remote clients run over SSH
     #[command(subcommand, hide = true)]
     System(SystemCommand),
-    /// Get real time events from the swarm
+    /// Print the cluster's events as they happen
     Events(events::EventsArgs),
-    /// Manage nodes
+    /// Add, list, drain and remove nodes
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Manage services
+    /// Create, scale and update services, and read their logs
     #[command(subcommand)]
     Service(ServiceCommand),
     /// Inspect the tasks of services
     #[command(subcommand)]
     Task(TaskCommand),
-    /// Manage stacks (Compose files and Kubernetes manifests)
+    /// Deploy and manage applications from Compose files or Kubernetes manifests
     #[command(subcommand)]
     Stack(StackCommand),
     #[command(flatten)]
@@ -310,15 +315,15 @@ enum CliAction {
     /// Manage networks and network policy
     #[command(subcommand)]
     Network(NetworkCommand),
-    /// Manage volumes on all nodes
+    /// List, move, back up and restore volumes
     #[command(subcommand)]
     Volume(VolumeCommand),
     /// Update the registry credentials that services use to pull images
     Login(login::LoginArgs),
-    /// Manage secrets
+    /// Manage secrets, such as passwords and keys
     #[command(subcommand)]
     Secret(SecretOrConfigCommand),
-    /// Manage configs
+    /// Manage configs: files for containers that are not confidential
     #[command(subcommand)]
     Config(SecretOrConfigCommand),
     #[command(flatten)]

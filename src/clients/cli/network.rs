@@ -173,7 +173,7 @@ impl NetworkCommand {
                 let mut failures = Vec::new();
                 for name in &networks {
                     match ctx.client.remove_network(name).await {
-                        Ok(()) => ctx.out.line(name)?,
+                        Ok(()) => ctx.out.changed(name, format_args!("Removed network {name}"))?,
                         Err(error) => failures.push(format!("{error:#}")),
                     }
                 }
@@ -182,7 +182,10 @@ impl NetworkCommand {
             Self::Prune { filters, force: _ } => {
                 let pruned = ctx.client.prune_networks(&FilterArgs::parse(&filters)?).await?;
                 let names = pruned.networks_deleted.unwrap_or_default();
-                names.iter().try_for_each(|name| Ok(ctx.out.line(name)?))
+                for name in &names {
+                    ctx.out.changed(name, format_args!("Removed network {name}"))?;
+                }
+                Ok(())
             }
         }
     }

@@ -181,7 +181,7 @@ async fn drain(
             std::mem::replace(&mut spec.availability, Availability::Drain) != Availability::Drain
         })
         .await?;
-        ctx.out.line(node)?;
+        ctx.out.changed(node, format_args!("Draining node {node}"))?;
     }
     for id in &ids {
         wait.until_empty(ctx, id).await?;
@@ -457,7 +457,7 @@ async fn update(ctx: &mut CommandContext, args: &NodeUpdateArgs) -> anyhow::Resu
         true
     })
     .await?;
-    ctx.out.line(&args.node)?;
+    ctx.out.changed(&args.node, format_args!("Updated node {}", args.node))?;
     if args.availability == Some(Availability::Drain) {
         args.wait.until_empty(ctx, &args.node).await?;
     }
@@ -484,7 +484,7 @@ async fn remove(ctx: &mut CommandContext, names: &[String], force: bool) -> anyh
     for name in names {
         let id = resolve(&ctx.client, name).await?;
         match ctx.client.remove_node(&id, force).await {
-            Ok(()) => ctx.out.line(name)?,
+            Ok(()) => ctx.out.changed(name, format_args!("Removed node {name}"))?,
             Err(error) => failures.push(format!("{error:#}")),
         }
     }

@@ -261,7 +261,7 @@ async fn remove(
     let mut failures = Vec::new();
     for name in &args.names {
         match ctx.client.remove_payload(kind, name, args.force).await {
-            Ok(()) => ctx.out.line(name)?,
+            Ok(()) => ctx.out.changed(name, format_args!("Removed {} {name}", kind.singular()))?,
             Err(error) => failures.push(format!("{error:#}")),
         }
     }

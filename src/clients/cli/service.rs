@@ -152,7 +152,7 @@ async fn remove(ctx: &mut CommandContext, names: &[String]) -> anyhow::Result<()
     let mut failures = Vec::new();
     for name in names {
         match ctx.client.remove_service(name).await {
-            Ok(()) => ctx.out.line(name)?,
+            Ok(()) => ctx.out.changed(name, format_args!("Removed service {name}"))?,
             Err(error) => failures.push(format!("{error:#}")),
         }
     }

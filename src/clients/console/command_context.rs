@@ -144,6 +144,14 @@ impl OutputStreams {
         writeln!(self.stdout, "{line}")
     }
 
+    /// Reports a change: a sentence on standard error, and the object's name on standard output unless that is a terminal.
+    pub fn changed(&mut self, name: &str, sentence: impl fmt::Display) -> io::Result<()> {
+        if self.screen == StdoutKind::Plain {
+            self.line(name)?;
+        }
+        self.note(sentence)
+    }
+
     /// Writes a text to standard output, without a trailing newline.
     pub fn text(&mut self, text: impl fmt::Display) -> io::Result<()> {
         write!(self.stdout, "{text}")?;

@@ -97,7 +97,10 @@ impl AdmissionCommand {
             Self::Set(args) => {
                 let request = args.into_request()?;
                 ctx.client.set_admission_webhook(&request).await?;
-                Ok(ctx.out.line(&request.name)?)
+                Ok(ctx.out.changed(
+                    &request.name,
+                    format_args!("Saved admission webhook {}", request.name),
+                )?)
             }
             Self::Ls(list) => {
                 let query = list.query(WEBHOOK_LIST)?;
@@ -107,7 +110,7 @@ impl AdmissionCommand {
             Self::Rm { names } => {
                 for name in &names {
                     ctx.client.remove_admission_webhook(name).await?;
-                    ctx.out.line(name)?;
+                    ctx.out.changed(name, format_args!("Removed admission webhook {name}"))?;
                 }
                 Ok(())
             }

@@ -164,7 +164,8 @@ pub(super) async fn update_claim_grant(
         UpdateIdentityProviderRequest { grant, revoke, ..UpdateIdentityProviderRequest::default() };
     let status = ctx.client.update_provider(provider, &request).await?;
     warn_of_port_error(ctx, &status)?;
-    ctx.out.line(provider)?;
+    let logins = format!("the logins from {provider} with these claims");
+    ctx.out.changed(provider, change.sentence("the access", &logins))?;
     Ok(())
 }
 
@@ -234,7 +235,7 @@ impl IdentityProviderCommand {
                 };
                 let status = ctx.client.update_provider(&name, &request).await?;
                 warn_of_port_error(ctx, &status)?;
-                ctx.out.line(&name)?;
+                ctx.out.changed(&name, format_args!("Updated identity provider {name}"))?;
                 Ok(())
             }
             Self::Link(LinkOidcIdentityArgs { provider, account, claims }) => {
@@ -253,14 +254,14 @@ impl IdentityProviderCommand {
                 for name in &names {
                     let status = ctx.client.update_provider(name, &request).await?;
                     warn_of_port_error(ctx, &status)?;
-                    ctx.out.line(name)?;
+                    ctx.out.changed(name, format_args!("Enabled identity provider {name}"))?;
                 }
                 Ok(())
             }
             Self::Rm(IdentityProviderNameArgs { names }) => {
                 for name in &names {
                     ctx.client.remove_provider(name).await?;
-                    ctx.out.line(name)?;
+                    ctx.out.changed(name, format_args!("Removed identity provider {name}"))?;
                 }
                 Ok(())
             }
@@ -282,7 +283,7 @@ impl AddProviderArgs {
         };
         let connection = ctx.client.create_provider(&request).await?.connection;
         warn_if_remote_api_closed(ctx, &connection)?;
-        ctx.out.line(&name)?;
+        ctx.out.changed(&name, format_args!("Added identity provider {name}"))?;
         if let Some(file) = &ca {
             std::fs::write(file, &connection.root)
                 .with_context(|| format!("cannot write {}", file.display()))?;

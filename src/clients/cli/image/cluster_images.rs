@@ -62,7 +62,9 @@ pub(crate) async fn remove(ctx: &mut CommandContext, images: &[String]) -> anyho
     for image in images {
         let name = format!("{prefix}{}", image.strip_prefix(&prefix).unwrap_or(image));
         match ctx.client.remove_cluster_image(&name).await {
-            Ok(()) => ctx.out.line(image)?,
+            Ok(()) => {
+                ctx.out.changed(image, format_args!("Removed image {image} from the cluster"))?
+            }
             Err(error) => failures.push(format!("{error:#}")),
         }
     }

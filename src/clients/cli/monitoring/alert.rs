@@ -160,7 +160,10 @@ impl AlertCommand {
                     None => alerts.push(alert),
                 }
                 admin::update(ctx, &cluster, &spec, None).await?;
-                ctx.out.line(name)?;
+                ctx.out.changed(
+                    &name,
+                    format_args!("Saved alert {name}. Try it with `swarm alert test {name}`"),
+                )?;
             }
             Self::Rm(remove) => {
                 for name in &remove.names {
@@ -170,7 +173,9 @@ impl AlertCommand {
                     alerts.remove(index);
                 }
                 admin::update(ctx, &cluster, &spec, None).await?;
-                remove.names.iter().try_for_each(|name| ctx.out.line(name))?;
+                for name in &remove.names {
+                    ctx.out.changed(name, format_args!("Removed alert {name}"))?;
+                }
             }
         }
         Ok(())

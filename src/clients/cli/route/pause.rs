@@ -36,18 +36,23 @@ impl RoutePauseArgs {
     pub(super) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         let response =
             ctx.client.pause_host(&self.host, &PauseHostRequest { allow: self.allow }).await?;
-        print(ctx, &self.host, &response)
+        print(ctx, &self.host, "Paused", &response)
     }
 }
 
 impl RouteResumeArgs {
     pub(super) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         let response = ctx.client.resume_host(&self.host).await?;
-        print(ctx, &self.host, &response)
+        print(ctx, &self.host, "Resumed", &response)
     }
 }
 
-fn print(ctx: &mut CommandContext, host: &str, response: &PauseHostResponse) -> anyhow::Result<()> {
-    ctx.out.line(host)?;
+fn print(
+    ctx: &mut CommandContext,
+    host: &str,
+    verb: &str,
+    response: &PauseHostResponse,
+) -> anyhow::Result<()> {
+    ctx.out.changed(host, format_args!("{verb} the routes of {host}"))?;
     Ok(response.warnings.iter().try_for_each(|warning| ctx.out.note(warning))?)
 }

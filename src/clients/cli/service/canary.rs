@@ -106,21 +106,24 @@ pub(super) async fn run(
                     &ctx.client.create_service(&spec, auth.as_deref()).await?,
                 ),
             };
-            ctx.out.line(&spec.name)?;
+            ctx.out.changed(&spec.name, format_args!("Deploying canary {}", spec.name))?;
             follow::wait_for_convergence(ctx, version, follow).await
         }
         (CanaryAction::Promote, canary) => {
             let spec = service.spec.with_version_of(next);
             let version = update(ctx, service, &spec, auth.as_deref()).await?;
-            ctx.out.line(name)?;
+            ctx.out.changed(
+                name,
+                format_args!("Updating service {name} to the version of its canary"),
+            )?;
             // The canary keeps serving until the service's tasks run the new version.
             follow::wait_for_convergence(ctx, version, &follow.attached()).await?;
             remove_promoted(ctx, &service.spec, canary).await
         }
         (CanaryAction::Abort, canary) => {
             let Some(canary) = canary else { bail!("{name} has no canary") };
-            ctx.out.line(name)?;
-            ctx.client.remove_service(&canary.id).await
+            ctx.client.remove_service(&canary.id).await?;
+            Ok(ctx.out.changed(name, format_args!("Removed the canary of service {name}"))?)
         }
     }
 }

@@ -19,7 +19,7 @@ impl TaskLifecycleArgs {
         let mut failures = Vec::new();
         for name in &self.names {
             match ctx.client.apply_lifecycle_action(name, action).await {
-                Ok(()) => ctx.out.line(name)?,
+                Ok(()) => ctx.out.changed(name, format_args!("Told {name} to {action}"))?,
                 Err(error) => failures.push(format!("{name}: {error:#}")),
             }
         }

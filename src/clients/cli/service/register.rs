@@ -116,7 +116,10 @@ impl DeregisterExternalServiceArgs {
             bail!("{name} is not an external service: remove it with `swarm service rm {name}`");
         }
         ctx.client.deregister_instances(&service.id, self.address.as_deref()).await?;
-        Ok(ctx.out.line(name)?)
+        Ok(ctx.out.changed(
+            name,
+            format_args!("Deregistered {}", self.address.as_deref().unwrap_or(name)),
+        )?)
     }
 }
 

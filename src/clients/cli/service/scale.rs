@@ -89,7 +89,7 @@ impl ServiceRollbackArgs {
         for warning in updated.warnings.iter().flatten() {
             ctx.out.warn(warning)?;
         }
-        ctx.out.line(&self.service)?;
+        ctx.out.changed(&self.service, format_args!("Rolling back service {}", self.service))?;
         follow::wait_for_convergence(ctx, version, &self.follow).await
     }
 }

@@ -96,7 +96,7 @@ impl RunJobArgs {
     /// Runs a job now.
     pub(crate) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         let version = service_actions::run(&ctx.client, &self.service).await?;
-        ctx.out.line(&self.service)?;
+        ctx.out.changed(&self.service, format_args!("Requested a run of job {}", self.service))?;
         follow::wait_for_convergence(ctx, version, &self.follow).await
     }
 }

@@ -199,7 +199,7 @@ impl ServiceUpdateArgs {
         for warning in updated.warnings.iter().flatten() {
             ctx.out.warn(warning)?;
         }
-        ctx.out.line(&self.service)?;
+        ctx.out.changed(&self.service, format_args!("Updating service {}", self.service))?;
         let options = if self.rollback {
             AwaitedServiceChange::Rollback
         } else {

@@ -112,7 +112,7 @@ fn parse_variable(argument: &str) -> Result<(String, String), UsageError> {
     Ok((argument.to_owned(), value))
 }
 
-/// Changes the variables, prints their names, and says when the change takes effect.
+/// Changes the variables, and says when the change takes effect.
 async fn update(
     ctx: &mut CommandContext,
     stack: &str,
@@ -120,7 +120,12 @@ async fn update(
 ) -> anyhow::Result<()> {
     let source = ctx.client.list_git_sources().await?.into_iter().find(|it| it.stack == stack);
     ctx.client.update_stack_variables(stack, request).await?;
-    request.set.keys().chain(&request.remove).try_for_each(|name| ctx.out.line(name))?;
+    for name in request.set.keys() {
+        ctx.out.changed(name, format_args!("Stored variable {name} of stack {stack}"))?;
+    }
+    for name in &request.remove {
+        ctx.out.changed(name, format_args!("Removed variable {name} of stack {stack}"))?;
+    }
     let Some(source) = source else {
         return Ok(ctx
             .out

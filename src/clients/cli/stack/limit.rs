@@ -129,6 +129,7 @@ impl StackLimitArgs {
             spec.check_stack_limits().map_err(UsageError)?;
             ctx.client.check_cluster_version().await?;
             ctx.client.update_swarm(cluster.version, &spec, None).await?;
+            ctx.out.note(format_args!("Updated the limits of stack {name}"))?;
         }
         query.print(&mut ctx.out, [row(&limits)])
     }

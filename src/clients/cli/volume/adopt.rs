@@ -25,13 +25,12 @@ pub(super) async fn run(ctx: &mut CommandContext, args: &UseVolumeCopyArgs) -> a
     ctx.client.use_volumes(&request).await?;
     for volume in volumes {
         let name = format!("{}/{}", volume.hostname, volume.name);
-        if volume.as_of.is_some() {
-            ctx.out.note(format!(
-                "{name} is now the current copy of the volume (previous status: {})",
-                ls::copy_status(&volume)
-            ))?;
-        }
-        ctx.out.line(name)?;
+        let before = match volume.as_of {
+            Some(_) => format!(" (previous status: {})", ls::copy_status(&volume)),
+            None => String::new(),
+        };
+        ctx.out
+            .changed(&name, format_args!("{name} is now the current copy of the volume{before}"))?;
     }
     Ok(())
 }

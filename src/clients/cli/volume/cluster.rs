@@ -130,7 +130,7 @@ pub(super) async fn create(
         }
         bail!("cannot create cluster volume {name}: {error}");
     }
-    Ok(ctx.out.line(name)?)
+    Ok(ctx.out.changed(name, format_args!("Created cluster volume {name}"))?)
 }
 
 async fn adopt(
@@ -171,7 +171,7 @@ pub(super) async fn snapshot(
         }
         bail!("cannot take the snapshot {reference}: {error}");
     }
-    Ok(ctx.out.line(reference)?)
+    Ok(ctx.out.changed(&reference.to_string(), format_args!("Created snapshot {reference}"))?)
 }
 
 pub(super) async fn update(
@@ -179,5 +179,7 @@ pub(super) async fn update(
     args: &VolumeUpdateArgs,
 ) -> anyhow::Result<()> {
     ctx.client.set_cluster_volume_availability(&args.volume, args.availability).await?;
-    Ok(ctx.out.line(args.volume.as_str())?)
+    Ok(ctx
+        .out
+        .changed(args.volume.as_str(), format_args!("Updated cluster volume {}", args.volume))?)
 }

@@ -65,7 +65,6 @@ pub(super) async fn run(ctx: &mut CommandContext, args: &VolumeCreateArgs) -> an
         return cluster::create(ctx, name, request, &args.cluster).await;
     }
     let created = ctx.client.create_volume(name, &request).await?;
-    ctx.out.line(name)?;
-    ctx.out.note(format_args!("volume {name} is on {}", created.nodes.join(", ")))?;
+    ctx.out.changed(name, format_args!("volume {name} is on {}", created.nodes.join(", ")))?;
     Ok(created.warnings.iter().try_for_each(|it| ctx.out.note(format_args!("WARNING: {it}")))?)
 }

@@ -37,5 +37,7 @@ pub(super) async fn run(ctx: &mut CommandContext, args: &VolumeDetachArgs) -> an
         VolumeDetachOrUseRequest { volume: format!("{}/{name}", volume.node), with: Vec::new() };
     let detached = ctx.client.detach_volume(&request).await?;
     detached.warnings.iter().try_for_each(|warning| ctx.out.note(warning))?;
-    Ok(ctx.out.line(format!("{host}/{name}"))?)
+    Ok(ctx
+        .out
+        .changed(&format!("{host}/{name}"), format_args!("Detached volume {name} on {host}"))?)
 }

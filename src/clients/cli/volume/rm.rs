@@ -60,7 +60,7 @@ pub(super) async fn run(ctx: &mut CommandContext, args: &VolumeRemoveArgs) -> an
             false => remove(ctx, &volume, if_missing).await,
         };
         match result {
-            Ok(()) => ctx.out.line(name)?,
+            Ok(()) => ctx.out.changed(name, format_args!("Volume {name} is removed"))?,
             Err(error) => failed.push(error.to_string()),
         }
     }

@@ -33,5 +33,5 @@ pub(super) async fn run(ctx: &mut CommandContext, args: &VolumeSnapshotArgs) -> 
     let steps = ctx.client.snapshot_volume(source, &name).await;
     let done = follow(ctx, steps.with_context(|| format!("cannot snapshot {volume}"))?).await;
     done.with_context(|| format!("cannot snapshot {volume}"))?;
-    Ok(ctx.out.line(name)?)
+    Ok(ctx.out.changed(&name, format_args!("Created volume {name} as a snapshot of {volume}"))?)
 }

@@ -115,7 +115,7 @@ fn progress_line(step: &VolumeProgressEvent) -> String {
                 _ => format!("moved; unavailable for {}", human_duration(pause)),
             }
         }
-        VolumeProgressEvent::Reading => "reading the volume".to_owned(),
+        VolumeProgressEvent::Reading => "saving the volume's current data".to_owned(),
         VolumeProgressEvent::Selected { file } => format!("restoring {file}"),
         VolumeProgressEvent::Unpacking => "unpacking the backup next to the volume".to_owned(),
         VolumeProgressEvent::Stored { file, bytes, .. } if file.is_empty() => {

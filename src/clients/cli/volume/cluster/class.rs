@@ -94,7 +94,9 @@ impl StorageClassCommand {
                     },
                 };
                 ctx.client.set_storage_class(&class).await?;
-                Ok(ctx.out.line(class.name)?)
+                Ok(ctx
+                    .out
+                    .changed(&class.name, format_args!("Saved storage class {}", class.name))?)
             }
             Self::Ls(args) => {
                 let query = args.query(CLASS_LIST)?;
@@ -103,7 +105,7 @@ impl StorageClassCommand {
             }
             Self::Rm { name } => {
                 ctx.client.remove_storage_class(&name).await?;
-                Ok(ctx.out.line(name)?)
+                Ok(ctx.out.changed(&name, format_args!("Removed storage class {name}"))?)
             }
         }
     }
