@@ -1,5 +1,5 @@
 #!/bin/bash
-# Verifies a promise of the tutorial, on a host of the lab. Argument: one of the functions below, which run.py lists.
+# Verifies a promise of the tutorial, on the lab's laptop. Argument: one of the functions below, which tutorial.py lists.
 set -Eeuo pipefail
 trap 'echo "checks.sh: line $LINENO: $BASH_COMMAND" >&2' ERR
 outside=$LAB_STATE/outside
@@ -29,7 +29,7 @@ update_is_undone() { [ "$(variable news_web LOG_LEVEL)" = info ]; }
 test_message_arrived() { [ "$(messages firing test)" = 1 ]; }
 
 failed_commit_is_reported() {
-    sed -i 's|@db/miniflux|@db/missing|' stack.yml
+    sed -i 's|@db/miniflux|@db/missing|' compose.yaml
     git commit --quiet -am 'Name a missing database'
     git push --quiet
     if swarm stack git check news; then false; fi
@@ -51,7 +51,7 @@ new_password_lasts() {
     password=$(variable news_web PGPASSWORD)
     [ "$password" != "$(cat "$outside/old-password")" ]
     eventually logs_in news
-    swarm stack deploy --resolve-image never -c stack.yml news | grep 'is up to date'
+    swarm stack deploy --resolve-image never news | grep 'is up to date'
     swarm service rollback news_web
     [ "$(variable news_web PGPASSWORD)" = "$password" ]
     swarm stack git check --force news
@@ -79,9 +79,9 @@ site_is_back() {
     [ "$(messages firing node-down)" = 1 ]
 }
 
-secrets_and_variables_stay() {
+volumes_and_secrets_stay() {
     swarm secret inspect news_db-password news_admin-password >/dev/null
-    swarm stack env ls news | grep SITE
+    swarm volume ls | grep -w news_db
 }
 
 "$1"

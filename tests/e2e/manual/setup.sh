@@ -1,6 +1,6 @@
 #!/bin/bash
-# Gives a bare lab what a reader of the tutorial has: DNS names, the images, a shared backup directory, and on the laptop a git
-# server, a chat and a certificate authority.
+# Gives a bare lab what a reader of the manual has: DNS names, images, a shared backup directory, and on the laptop a git server,
+# a chat and a certificate authority. Arguments: the images.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(realpath "$here/../../..")
@@ -21,7 +21,7 @@ echo '{"pebble": {"listenAddress": "10.99.0.99:14000", "managementListenAddress"
 
 for host in 1 2 3 99; do
     "$lab" exec $host bash -e <<HOST
-echo 10.99.0.1 {news,staging}.example.com >>/etc/hosts
+echo 10.99.0.1 {news,staging,shop}.example.com >>/etc/hosts
 echo 10.99.0.99 {git,chat,ca}.example.com >>/etc/hosts
 cat "$outside/ca.crt" >>/etc/ssl/certs/ca-certificates.crt
 mkdir -p /mnt/backup
@@ -32,13 +32,8 @@ HOST
 done
 "$lab" laptop sh -c "'$here/server.py' & PEBBLE_VA_NOSLEEP=1 PEBBLE_WFE_NONCEREJECT=0 pebble -config pebble.json &" >servers.log 2>&1 </dev/null
 
-"$lab" laptop tar -C /root -c .ssh | "$lab" exec 1 tar -C /root -x
-# The package is built in the checkout, which the hosts cannot write to.
-"$lab" exec 1 bash -ec "mkdir /root/source; ln -s '$root'/* /root/source; cd /root/source; rm -f target; pwd >/root/.directory"
-
-mapfile -t images < <(sed -n 's/^ *image: //p' "$root/docs/getting-started/tutorial.md")
-for image in "${images[@]}"; do "$here/../examples/images.sh" "$image"; done
+for image in "$@"; do "$here/../examples/images.sh" "$image"; done
 engine() { "$lab" exec "$1" docker -H unix:///run/docker.sock "${@:2}"; }
-engine 1 save "${images[@]}" >images.tar
-for host in 2 3; do engine $host load --quiet <images.tar; done
+engine 1 save "$@" >images.tar
+for host in 2 3 99; do engine $host load --quiet <images.tar; done
 rm images.tar
