@@ -54,6 +54,7 @@ lint_javascript() {
     echo '{"extends": "'"$PWD"'/scripts/lint/tsconfig.json", "compilerOptions": {"paths": {"*": ["./node_modules/*"]}}}' \
         >"$modules/../tsconfig.json"
     check tsc "$modules/.bin/tsc" --project "$modules/../tsconfig.json"
+    check "advice in the dashboard" node --test --test-reporter=dot tests/dashboard/flag-advice.test.mjs
     check "vendored libraries" ./scripts/dashboard/vendor.sh --check
 }
 

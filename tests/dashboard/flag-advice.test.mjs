@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { FLAG_ADVICE, replaceFlagAdvice } from "../../src/pure/ui/lib/format.js";
+import { FLAG_ADVICE, replaceFlagAdvice } from "../../src/pure/ui/lib/flag-advice.js";
 
 const SOURCE = join(import.meta.dirname, "../../src");
 

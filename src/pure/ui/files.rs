@@ -41,6 +41,7 @@ pub(super) const FILES: &[(&str, &[u8])] = &[
     ("lib/api.js", include_bytes!("lib/api.js")),
     ("lib/cluster.js", include_bytes!("lib/cluster.js")),
     ("lib/download.js", include_bytes!("lib/download.js")),
+    ("lib/flag-advice.js", include_bytes!("lib/flag-advice.js")),
     ("lib/format.js", include_bytes!("lib/format.js")),
     ("lib/health.js", include_bytes!("lib/health.js")),
     ("lib/html.js", include_bytes!("lib/html.js")),

@@ -1,6 +1,7 @@
 // Commands, messages, times and other text.
 
-import { formatDuration, formatTime, replaceFlagAdvice } from "../lib/format.js";
+import { replaceFlagAdvice } from "../lib/flag-advice.js";
+import { formatDuration, formatTime } from "../lib/format.js";
 import { html, useEffect, useState } from "../lib/html.js";
 import { Store, useStore } from "../lib/store.js";
 import { Icon } from "./icon.js";

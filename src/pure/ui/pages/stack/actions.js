@@ -3,7 +3,8 @@
 import { Notice } from "../../components/layout.js";
 import { CodeBlock, Message } from "../../components/text.js";
 import { ApiError, apiPath, change, postWithProgress } from "../../lib/api.js";
-import { command, replaceFlagAdvice } from "../../lib/format.js";
+import { replaceFlagAdvice } from "../../lib/flag-advice.js";
+import { command } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { navigate } from "../../lib/router.js";
 import { PlanView } from "./plan.js";

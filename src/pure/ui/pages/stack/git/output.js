@@ -1,6 +1,6 @@
 // The output of a commit's build and deploy.
 
-import { replaceFlagAdvice } from "../../../lib/format.js";
+import { replaceFlagAdvice } from "../../../lib/flag-advice.js";
 import { html, useLayoutEffect, useRef } from "../../../lib/html.js";
 
 const BOTTOM_TOLERANCE_PX = 24;
