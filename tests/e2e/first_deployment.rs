@@ -1,4 +1,4 @@
-//! The README's four commands take a folder on a laptop to HTTPS on three hosts that have only sshd and an engine. The
+//! Four commands take a folder on a laptop to HTTPS on three hosts that have only sshd and an engine. The
 //! cluster then needs neither the laptop, nor one of its hosts, nor any engine's images.
 
 use crate::lab::{Lab, state};

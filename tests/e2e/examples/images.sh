@@ -44,6 +44,7 @@ mariadb:*)
 nginx:*)
     unpack nginx nginx-common
     add_user nginx 101
+    cp "$(command -v getent)" bin
     mkdir -p run var/lib/nginx var/log/nginx etc/nginx/conf.d
     cat >etc/nginx/nginx.conf <<'CONF'
 user nginx;

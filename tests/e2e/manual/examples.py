@@ -1,9 +1,10 @@
-#!/usr/bin/env python3
-"""Runs the opening example of each page, which is every block before its first section, on a cluster of three managers.
+#!/usr/bin/env -S python3 -B
+"""Runs the opening example of each page, which is every block before its first section, on the cluster that install.md creates.
 
 Arguments: folders or pages below docs. After `--again`, the lab has its cluster already.
 """
 
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -15,6 +16,14 @@ IMAGES = ["nginx:latest", "nginx:1.28", "redis:latest", "postgres:17", "busybox:
 # The pages whose opening is not run here, with the reason. Every other page must open with an example.
 NOT_RUN = {
     "deploying/staging.md": "tutorial.py runs it",
+    "monitoring/dashboard.md": "the command does not end; dashboard_pages.rs runs it",
+    "operating/known-issues.md": "it is a list",
+    "operating/sizing.md": "it is a table",
+    "operating/version-changes.md": "it is a checklist",
+    "security/oidc.md": "it needs an identity provider",
+    "storage/cluster-volumes.md": "it needs a storage system",
+    "storage/database-upgrades.md": "volume_backups/upgrades.rs runs its steps",
+    "workloads/devices.md": "it needs a GPU",
 }
 
 
@@ -31,8 +40,9 @@ def run_opening(page: str) -> None:
     if not steps:
         raise StepError("the page does not open with an example")
     run(Step('cd "$(mktemp -d)"'))
-    if "# compose.yaml\n" not in opening and "stack follow" not in opening and "shop" in opening:
-        run(Step(f"swarm stack deploy --resolve-image never --quiet -c {HERE}/shop.yaml shop"))
+    commands = "\n".join(step.command for step in steps)
+    if "shop" in commands and not re.search("stack (deploy|follow)", commands):
+        run(Step(f"{HERE}/cluster.sh deploy_shop"))
     for step in steps:
         run(step)
 
@@ -43,7 +53,8 @@ def main() -> None:
         del arguments[0]
     else:
         subprocess.run([HERE / "setup.sh", *IMAGES], check=True)
-        run(Step(f"{HERE}/cluster.sh create"))
+        run_opening("getting-started/install.md")
+        run(Step(f"{HERE}/cluster.sh prepare"))
     failures = []
     for page in pages(arguments):
         print(f"\n== {page}", flush=True)

@@ -14,14 +14,14 @@ certificate() { # name option…
 }
 certificate ca
 certificate server -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext 'subjectAltName=DNS:*.example.com'
-git init --quiet --bare --initial-branch=main news.git
+for name in news shop; do git init --quiet --bare --initial-branch=main $name.git; done
 touch messages
 echo '{"pebble": {"listenAddress": "10.99.0.99:14000", "managementListenAddress": "10.99.0.99:15000",
     "certificate": "server.crt", "privateKey": "server.key", "httpPort": 80, "tlsPort": 443}}' >pebble.json
 
 for host in 1 2 3 99; do
     "$lab" exec $host bash -e <<HOST
-echo 10.99.0.1 {news,staging,shop}.example.com >>/etc/hosts
+echo 10.99.0.1 {news,staging,shop,blog}.example.com >>/etc/hosts
 echo 10.99.0.99 {git,chat,ca}.example.com >>/etc/hosts
 cat "$outside/ca.crt" >>/etc/ssl/certs/ca-certificates.crt
 mkdir -p /mnt/backup

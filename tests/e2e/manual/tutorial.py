@@ -1,4 +1,4 @@
-#!/usr/bin/env python3
+#!/usr/bin/env -S python3 -B
 """Runs the commands of the tutorial and of the texts that continue it, in a bare lab of three hosts, with Miniflux and PostgreSQL.
 
 Every command must succeed, and print the lines that the page shows below it. `checks.sh` verifies what the text promises.
