@@ -3,6 +3,8 @@
 //! A volume's name does not identify its data: after `volume detach` the same name refers to an empty volume. A data set
 //! is one unbroken history of writes. A move keeps it; `volume detach`, `volume use` and `volume restore` begin a new
 //! one. Newer data replaces older data, in a copy or among backups, only within one data set.
+//!
+//! A failover begins a new data set too. If each replica has its own copy of a volume, each copy is a data set of its own.
 
 use std::fmt;
 use std::str::FromStr;

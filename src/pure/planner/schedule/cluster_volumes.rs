@@ -1,4 +1,7 @@
 //! Applies the rules for cluster volumes (`state/cluster_volumes/placement`) to a pending task.
+//!
+//! An update stops the old task first, unless both tasks can use the volume on different nodes. The free capacity that
+//! `service explain` reports does not take cluster volumes into account.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Finds the volumes and services that must move to another node together, and checks whether that node can run them.
+//!
+//! A volume that a global service only reads moves with the service that writes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
