@@ -1,6 +1,7 @@
 //! Usage of the last 24 hours: one reading per minute, appended to files of one hour each.
 //!
 //! A failed write is not reported as an error: the reading is lost. Every process starts a new file.
+//! A day of readings takes about 110 KB per task.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,6 +1,8 @@
 //! The address of an alert, which selects the format of its messages.
 //!
 //! An address is a credential. No error of this module quotes any part of it, and neither does `Debug`.
+//!
+//! Teams hosts are those of workflows, and `webhook.office.com` for the connectors that Microsoft is retiring.
 
 use http::Uri;
 

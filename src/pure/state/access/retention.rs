@@ -6,11 +6,11 @@
 //! A shorter retention from before the admin's can remain in another service, in a task that an update has not reached, or in the
 //! version to which a failed update returns. Nodes do not get it.
 //!
-//! A backup that a deployer makes by hand expires like the others, but displaces none of them. An empty file `NAME.deployer`
-//! marks it.
-//!
 //! It is left out of their assignments, not replaced with the admin's, whose number may cover less time with the other schedule.
 //! Refusing the admin's deployment instead would not cover old tasks or an automatic rollback.
+//!
+//! A backup that a deployer makes by hand expires like the others, but displaces none of them. An empty file `NAME.deployer`
+//! marks it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

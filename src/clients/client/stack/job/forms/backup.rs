@@ -1,4 +1,6 @@
 //! The form for the backup labels of a volume. The plan validates their values, and the caller's right to set them.
+//!
+//! The choice "Never" removes only the schedule, so that restores keep working.
 
 use std::collections::BTreeMap;
 use std::path::Path;

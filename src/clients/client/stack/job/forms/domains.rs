@@ -1,4 +1,6 @@
 //! The form for the routes of a service, with their redirects and their password.
+//!
+//! The port, the redirects and the password apply to all domains of the service. The file gets the password's bcrypt hash.
 
 use anyhow::{anyhow, ensure};
 use swarm_api_types::stacks::stack_jobs::stack_forms::RoutePasswordEdit;
