@@ -7,6 +7,8 @@
 //!
 //! A round begins every 20 to 100 ms. The next version is published when all sessions have had their turns, so a busy manager
 //! sends fewer and larger diffs. The removal of an endpoint ends the pause after a slow round.
+//!
+//! Every node is sent the addresses of all others, so the traffic of a cluster's first start grows with the square of its size.
 
 use std::collections::BTreeSet;
 use std::pin::pin;

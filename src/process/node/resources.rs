@@ -1,4 +1,7 @@
 //! Measures the resources of this host. A node that has run out of one is the last choice for new tasks.
+//!
+//! A shortage begins below 64 MiB of disk space or of memory with swap, 1 MiB in the run directory, 256 inodes, or 2 % of a
+//! kernel limit. It ends at twice these amounts, or at 10 % of the limit.
 
 mod kernel;
 

@@ -1,11 +1,12 @@
 //! Cluster time at the start of a term, and setting it back (docs/contributing/decisions.md#cluster-time).
 //!
 //! The dates that were recorded while cluster time was ahead are set back with it, except those of audit records. Timers keep
-//! the time that they had left. After a step back of over three hours, cron jobs follow the new time at once.
+//! the time that they had left. After a step back of up to three hours, cron jobs do not run a second time. After a larger
+//! one, they follow the new time at once.
 //!
 //! With volume failover, an idle leader writes an entry in each interval of the standby copies' updates, and at least every 20 s.
-//! That also reveals a disk that hangs. A longer gap in the log does not age a standby copy: no leader can have renewed a lease
-//! in it, and the standby node records its own renewals on disk.
+//! That also reveals a disk that hangs. A longer gap in the log does not age the standby copy of a node that no leader has heard
+//! since: no leader can have renewed its lease in the gap, and the standby node records its own renewals on disk.
 //!
 //! Setting the time back is one change in the log. The control loop then starts anew, as after an election, so no fence gets
 //! shorter.

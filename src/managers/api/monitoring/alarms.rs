@@ -2,6 +2,8 @@
 //!
 //! `health` defines which conditions are alarms. Each daemon checks on its own, so that a node's
 //! reports do not depend on a leader.
+//!
+//! With tens of thousands of tasks, an event can come up to 20 s late. The status and the metrics are current.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

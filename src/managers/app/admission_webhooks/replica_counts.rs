@@ -2,7 +2,8 @@
 //!
 //! The autoscaler asks no webhook, so the webhooks review its limits whenever the limits or the spec change.
 //!
-//! Each count is sent as a `Spec` with `Mutable: false`. The limits include those of all schedules.
+//! Each count is sent as a `Spec` with `Mutable: false`. The limits include those of all schedules. So one request can cause up
+//! to four calls of a webhook.
 
 use std::collections::BTreeSet;
 

@@ -3,6 +3,10 @@
 //!
 //! A task whose replacement starts first is not stopped here, and neither is one that rebalancing moves: `update` stops
 //! it once its replacement is ready, which leaves the number of available replicas unchanged.
+//!
+//! A budget holds back only drains. But a replica that is unavailable because of a failure, an update, scaling, preemption or a
+//! volume move counts against it. While the budget is not met, even a task that is not ready stays by default, since it may be
+//! about to recover.
 
 use std::sync::Arc;
 

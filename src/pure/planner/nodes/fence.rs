@@ -12,6 +12,9 @@
 //!
 //! The node counts from sending the last heartbeat that a leader with a quorum has acknowledged. The leader counts from receiving
 //! it, or from its own election.
+//!
+//! After a restore or recovery, the state cannot tell whether a worker that has not reconnected fences its tasks. They get no
+//! successor until it is back or removed. That protects only tasks that are still where the state has them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,6 +7,8 @@
 //!
 //! Constraints, the platform, taints, volumes and drains can each leave no other node. A node follows a change of these only
 //! while it reaches a leader. So a change after the loss of the host starts no successor until the node is back or removed.
+//!
+//! A node that is down, paused or full still counts as one on which a successor could start.
 
 use std::sync::Arc;
 
