@@ -1,5 +1,7 @@
 //! The forward proxy for requests that leave the cluster, as `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` configure it. The
 //! variables have the same meaning as in Go, and therefore as for the Docker Engine.
+//!
+//! Traffic between nodes, probes, the reverse proxy, the command line and requests to loopback never use it.
 
 use std::fmt;
 use std::net::IpAddr;

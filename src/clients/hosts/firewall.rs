@@ -2,6 +2,7 @@
 //!
 //! The ports are opened to all sources, so that a new node needs no change on the others, and workers behind NAT can connect.
 //! TLS and WireGuard authenticate their peers, and the daemon's own rules drop VXLAN packets that come from no node.
+//! A port that is open to certain sources already, by a rule, a service or a zone, is left as it is.
 
 mod firewalld;
 mod ports;

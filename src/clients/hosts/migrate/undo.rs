@@ -1,7 +1,9 @@
 //! `swarm migrate --undo`: makes the hosts leave the new cluster, and brings Docker Swarm back from its saved state.
 //!
 //! That state is in `swarm-before-migration`, in the engine's root directory. Afterwards `docker service rollback` has no
-//! previous version, and Docker Swarm gives a task any free cluster volume of its group, as at every restart.
+//! previous version, and Docker Swarm gives a task any free cluster volume of its group, as at every restart. Only a cluster
+//! that responds can tell that a node was added since the migration. Cluster volumes and snapshots that were added stay in
+//! the storage system.
 
 use anyhow::{Context as _, anyhow, bail};
 use swarm_client::filters::FilterArgs;

@@ -41,6 +41,8 @@ enum SeriesSubject<'a> {
 type SeriesSums = [(Timestamp, Option<UsagePoint>)];
 
 /// `GET /x/v1/usage/series`: returns aligned series for the `service`, `task` or `node` that the query names.
+///
+/// Each array has a value or `null` for each of the `Times`. `Changes` lists deploys and updates.
 pub(crate) async fn series(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,

@@ -84,6 +84,8 @@ impl EventFilter {
 }
 
 /// `GET /events`: streams the events of the cluster and of the local Docker Engine.
+///
+/// Unlike in Docker, a service also has the event `evict`, with the reason of an eviction.
 pub(crate) async fn stream(
     State(ctx): State<HandlerContext>,
     axum::Extension(RequestedVersion(version)): axum::Extension<RequestedVersion>,

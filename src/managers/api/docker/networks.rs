@@ -142,6 +142,8 @@ pub(crate) async fn inspect(
 }
 
 /// `POST /networks/create`: creates a cluster network; requests for local ones go to the engine.
+///
+/// `FirstOffset` in the body is the position in the subnet at which the allocation of addresses begins.
 pub(crate) async fn create(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,

@@ -163,6 +163,9 @@ fn with_spec(mut response: Value, stored: Option<&ServiceSpec>) -> Value {
 }
 
 /// `POST /x/v1/services/import`: creates a service whose replicas continue on the nodes on which they have run.
+///
+/// A replica's `State` is `running`, `complete` or `failed`, and its optional `NotBefore` is in Unix nanoseconds. The optional
+/// `VirtualIPs` has the service's addresses by network name.
 pub(crate) async fn import(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,

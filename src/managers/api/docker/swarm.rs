@@ -37,6 +37,8 @@ pub(crate) async fn inspect(
 }
 
 /// `POST /swarm/init`: creates a cluster with this node as its first manager.
+///
+/// `FirstVni` in the body is the lowest VXLAN identifier that the cluster chooses.
 pub(crate) async fn init(
     State(ctx): State<HandlerContext>,
     body: Bytes,
@@ -145,6 +147,8 @@ pub(crate) async fn leave(
 }
 
 /// `POST /swarm/update`: updates the cluster's settings.
+///
+/// `Alerts` in the body replaces all alerts.
 pub(crate) async fn update(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,

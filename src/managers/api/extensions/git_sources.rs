@@ -110,6 +110,8 @@ pub(crate) async fn list(
 }
 
 /// `GET /x/v1/git-sources/{name}`: returns the git source of a stack.
+///
+/// `Status.RunningOutput` has the output of a running deployment. A missing input of the kind `unset-variable` is read as empty.
 pub(crate) async fn inspect(
     State(ctx): State<HandlerContext>,
     Path(stack): Path<String>,
@@ -175,6 +177,8 @@ pub(crate) async fn check(
 }
 
 /// `POST /x/v1/git-sources/{name}/allow`: gives the stack permissions that a commit lacks, and deploys the branch again.
+///
+/// A permission's `Kind` is `backup-location`, `backup-label` with the `Value` `KEY=VALUE`, or `buildkit` without a value.
 pub(crate) async fn allow(
     State(ctx): State<HandlerContext>,
     Path(stack): Path<String>,

@@ -20,6 +20,8 @@ use crate::protocol::extract::{self, ApiRequest};
 use crate::protocol::json_response::SnapshotResponse as _;
 
 /// `GET /x/v1/stacks/{name}/variables`: lists the variables. Only the stack's deployers get their values.
+///
+/// Admins also get `Unconfirmed`, with the earlier value of each variable that a deployer has changed.
 pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     Path(stack): Path<String>,

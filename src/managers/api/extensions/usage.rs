@@ -31,6 +31,9 @@ use crate::protocol::json_response::SnapshotResponse as _;
 const DEFAULT_READING_COUNT: u32 = 60;
 
 /// `GET /x/v1/usage`: returns the current or historical resource usage of nodes and tasks.
+///
+/// It takes `service`, `since` (Unix time) and `step` (seconds). `NanoCPUs` is the average since the previous sample, memory and
+/// PIDs are current values, and other fields are totals since the task started. `Silent` lists the nodes that did not respond.
 pub(crate) async fn usage(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,

@@ -133,6 +133,8 @@ pub(crate) async fn plan(
 }
 
 /// `GET /x/v1/volumes/{name}/backups`: lists the stored backups of a volume.
+///
+/// Each backup has the result of its last restore test in `RestoreTest`.
 pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,

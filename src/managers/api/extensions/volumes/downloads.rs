@@ -25,7 +25,7 @@ use crate::error::Error;
 use crate::protocol::extract::ApiRequest;
 
 /// `POST /x/v1/volumes/{name}/download`: streams the content of a backup as progress events. With `detach`, responds with a
-/// ticket for the content instead.
+/// `Ticket` for the content instead. The parameter `file` names the backup.
 pub(crate) async fn start(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
