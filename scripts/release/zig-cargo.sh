@@ -2,6 +2,14 @@
 # Runs cargo for another system, with zig as the C compiler and linker. Needs rustup and micromamba. Builds in target/cross.
 #
 #   scripts/release/zig-cargo.sh TARGET COMMAND [ARGUMENT…]
+#
+# Releases use glibc (docs/contributing/decisions.md#c-library). These are medians of 3 runs of tests/bench/plan.rs with the
+# arguments `evictions change`, built by this script for each target, on two cores of an AMD EPYC:
+#
+#   C library and allocator     processor time   peak memory
+#   glibc                       5.3 s            214 MiB
+#   musl                        6.7 s            218 MiB
+#   musl with mimalloc 0.1.52   4.6 s            233 MiB
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 target=${1:?missing target} command=${2:?missing command of cargo}; shift 2

@@ -2,6 +2,10 @@
 //!
 //! Setting `MALLOC_ARENA_MAX` instead of calling `mallopt` would need a second `exec` at each start. Helper processes keep the
 //! default.
+//!
+//! In one run each of `scripts/stages/soak.sh` on two cores, the leader had 38.6 MiB of anonymous memory after 48 minutes with
+//! the limit. Without it, and with a heap profiler, it had 45.4 MiB, and about 49 MiB after an hour. In runs of 36 minutes, a
+//! follower needed 4 MiB more with jemalloc, and the leader 3 MiB less with the limit and an `mmap` threshold of 128 KiB.
 #![expect(unsafe_code, reason = "`mallopt` has no safe wrapper")]
 
 use nix::libc;

@@ -43,8 +43,8 @@ use super::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 use super::volumes::claims::PlannedVolumeClaims;
 use super::{LeaderObservations, ObjectsToReplan, Plan, RaftMembershipOrLeaderChange};
 
-/// The maximum estimated size of a batch of state changes. The sled database stores values of 128 KiB and more out of
-/// line (docs/contributing/decisions.md#log-storage), and a Raft log entry needs room for its own metadata too.
+/// The maximum estimated size of a batch of state changes. It is below the soft limit of a Raft log entry (`raft/proposer`),
+/// which needs room for its own metadata too.
 const MAX_BATCH_BYTES: usize = 80 * 1024;
 
 /// The approximate number of new tasks that fill one batch of state changes; used to preallocate.

@@ -1,7 +1,8 @@
 //! The YAML parser for all files that swarm reads, its syntax tree, and edits that keep a file's formatting.
 //!
 //! The crate is pure. Every node has its source position, and scalars stay text until their reader knows the type. Nesting
-//! and the expansion of aliases are limited, because the files are not trusted.
+//! and the expansion of aliases are limited, because the files are not trusted. The parser is `saphyr-parser`, because it
+//! reports source positions.
 
 mod parse;
 mod reindent;

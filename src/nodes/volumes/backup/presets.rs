@@ -12,8 +12,8 @@
 //! `GRANT … ON PARAMETER`. The preset `mysql` fails on a line break in a database's name. The dump of `redis` passes through the
 //! container's `/tmp`, or `/dev/shm` if that is read-only. During its switch, the server refuses writes, and briefly reads.
 //!
-//! A PostgreSQL load searches the schema `public`. The empty search path of `pg_dump` would not keep a database's users from
-//! running code during a load either: the functions of their constraints run as the loading superuser.
+//! The empty search path of `pg_dump` would not keep a database's users from running code during a PostgreSQL load: the functions
+//! of their constraints run as the loading superuser.
 
 use swarm_domain::backup::preset::DatabasePreset;
 
