@@ -190,14 +190,23 @@ impl ConnectionPool {
             return Ok(target.clone());
         }
         let mut first_responding = None;
+        let mut has_ssh_failed = false;
         for target in endpoint.targets() {
             let mut connection = open_ssh(endpoint, target).await?;
             let request = Request::get(format!("/swarm?{OMIT_JOIN_TOKENS}=true"))
                 .header(http::header::HOST, "swarm")
                 .body(RequestBody::default())?;
-            let Ok(response) = connection.sender.send_request(request).await else { continue };
+            let Ok(response) = connection.sender.send_request(request).await else {
+                has_ssh_failed = true;
+                continue;
+            };
             first_responding.get_or_insert(target);
             if response.status().is_success() && response.into_body().collect().await.is_ok() {
+                if has_ssh_failed {
+                    // The user has just seen the error of `ssh`, which looks like that of the command.
+                    let note = format!("Using the manager {} instead\n", target.host());
+                    io::Write::write_all(&mut io::stderr(), note.as_bytes()).ok();
+                }
                 self.release(connection);
                 self.allow_concurrent_logins();
                 return Ok(selected.insert(target.clone()).clone());

@@ -186,3 +186,9 @@ pub async fn wait_until_converged(
         os::sleep(POLL_INTERVAL).await;
     }
 }
+
+/// Returns the progress text for a reason to wait, which may begin with "waiting" itself.
+#[must_use]
+pub fn waiting_text(reason: &str) -> String {
+    if reason.starts_with("waiting ") { reason.to_owned() } else { format!("waiting: {reason}") }
+}

@@ -392,7 +392,7 @@ impl NodeAddRequest {
         }
         for name in changed {
             ctx.out.line(format_args!(
-                "Context {name:?} now uses the first of its managers that responds."
+                "Your commands now go to the first manager that responds (context {name:?})."
             ))?;
         }
         Ok(())

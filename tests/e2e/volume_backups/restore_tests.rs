@@ -120,7 +120,7 @@ fn a_dump_that_postgres_cannot_load_is_found_and_the_last_good_one_is_kept() {
     assert_eq!(shop.sql("SELECT n FROM orders").out, "1");
     let backup = format!("volume backup shop_data --keep 1 --passphrase-file {}", key.display());
     assert!(shop.sql("CREATE OR REPLACE FUNCTION is_valid(int) RETURNS bool RETURN false").ok);
-    shop.expect(&backup, Ok("written; checksum only"));
+    shop.expect(&backup, Ok("written; verified by its checksum only"));
     assert_eq!(shop.listed(), ["checksum", "restored"]);
 
     let (container, _) = shop.lab.containers(1, "shop_db").pop().unwrap();

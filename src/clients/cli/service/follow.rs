@@ -209,7 +209,10 @@ fn progress_lines(
         lines.push((slot.label.clone(), ProgressLine::Slot(slot.clone())));
     }
     if let Some(reason) = wait.waiting_reason(snapshot) {
-        lines.push(("waiting".to_owned(), ProgressLine::Text(format!("waiting: {reason}"))));
+        lines.push((
+            "waiting".to_owned(),
+            ProgressLine::Text(swarm_client::follow::waiting_text(&reason)),
+        ));
     }
     lines.extend(
         verify_line(verdict, snapshot).map(|text| ("verify".to_owned(), ProgressLine::Text(text))),

@@ -14,7 +14,7 @@ pub(super) struct RouteFlags {
     /// http://HOST without TLS)
     #[arg(long, value_name = "HOST[/PATH]", value_parser = RouteAddress::parse)]
     route: Vec<RouteAddress>,
-    /// Container port for --route (default: the only port that is published, or that the container listens on)
+    /// Container port for --route (default: the only published port, else the port that the image exposes, else 80)
     #[arg(long, value_name = "PORT", value_parser = port)]
     route_port: Option<u16>,
     /// Balance each HTTP request that other services send to this port, with retries and metrics

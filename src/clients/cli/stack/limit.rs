@@ -1,6 +1,7 @@
 //! `swarm stack limit`: shows and sets the quota, the domains, the backup locations and the git repositories of stacks.
 
 use clap::Args;
+use swarm_console::os::StdoutKind;
 use swarm_domain::cluster::stack_limits::StackLimits;
 use swarm_domain::container::device_request::DeviceKind;
 use swarm_values::{UsageError, number, units};
@@ -131,7 +132,16 @@ impl StackLimitArgs {
             ctx.client.update_swarm(cluster.version, &spec, None).await?;
             ctx.out.note(format_args!("Updated the limits of stack {name}"))?;
         }
-        query.print(&mut ctx.out, [row(&limits)])
+        if !query.is_default_table() || ctx.out.screen() == StdoutKind::Plain {
+            return query.print(&mut ctx.out, [row(&limits)]);
+        }
+        // Most of the table's columns would be empty.
+        let row = row(&limits);
+        let values = LIMIT_TABLE.headings.iter().map(|(field, heading)| (heading, row.text(field)));
+        for (heading, value) in values.filter(|(_, value)| !value.is_empty()) {
+            ctx.out.line(format_args!("{heading:18}{value}"))?;
+        }
+        Ok(())
     }
 
     fn applied_to(&self, limits: StackLimits) -> Result<StackLimits, UsageError> {

@@ -28,7 +28,7 @@ impl OutputRow {
     }
 
     /// Returns the value of a field as text, which is empty if the row has no such field.
-    pub(super) fn text(&self, field: &str) -> String {
+    pub(crate) fn text(&self, field: &str) -> String {
         match self.0.get(field) {
             Some(Value::String(text)) => text.clone(),
             Some(other) => other.to_string(),

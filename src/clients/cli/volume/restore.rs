@@ -116,7 +116,7 @@ impl VolumeRestoreFlags {
                 VolumeProgressEvent::Interrupted { .. } if !is_dump => stage = Stage::Uncertain,
                 VolumeProgressEvent::Restored { former: kept } => {
                     (former, stage) = (kept, Stage::InPlace);
-                    ctx.out.note("waiting for the services of the volume")?;
+                    ctx.out.note("waiting until the services that use the volume are ready")?;
                 }
                 VolumeProgressEvent::Warning { .. } if stage == Stage::InPlace => {
                     stage = Stage::AwaitsOtherVolume;

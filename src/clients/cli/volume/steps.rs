@@ -100,8 +100,10 @@ fn persistent_message(step: &VolumeProgressEvent) -> Option<String> {
 /// lines are written when the output is a file or pipe.
 fn progress_line(step: &VolumeProgressEvent) -> String {
     match step {
-        VolumeProgressEvent::Copying(progress) => transfer_line("copying", progress),
-        VolumeProgressEvent::Finishing(progress) => transfer_line("finishing", progress),
+        VolumeProgressEvent::Copying(progress) => transfer_line("copying what differs", progress),
+        VolumeProgressEvent::Finishing(progress) => {
+            transfer_line("copying the last changes", progress)
+        }
         VolumeProgressEvent::Switching { services } if services.is_empty() => {
             "waiting until no container uses the volume".to_owned()
         }
@@ -120,6 +122,12 @@ fn progress_line(step: &VolumeProgressEvent) -> String {
         VolumeProgressEvent::Unpacking => "unpacking the backup next to the volume".to_owned(),
         VolumeProgressEvent::Stored { file, bytes, .. } if file.is_empty() => {
             format!("{} written to the command", human_size(*bytes))
+        }
+        VolumeProgressEvent::Stored { bytes, restore_test: None, .. } => {
+            format!(
+                "{} written; verified by its checksum only, not by a restore",
+                human_size(*bytes)
+            )
         }
         VolumeProgressEvent::Stored { bytes, restore_test, .. } => {
             format!("{} written; {}", human_size(*bytes), Verification(restore_test.as_ref()))
@@ -145,7 +153,7 @@ mod tests {
         let copying = serde_json::json!({
             "Step": "copying", "Done": 1_500_000_000_u64, "Total": 3_000_000_000_u64, "Sent": 1000,
         });
-        assert_eq!(told(copying), "copying: 50% of 3GB compared, 1kB sent");
+        assert_eq!(told(copying), "copying what differs: 50% of 3GB compared, 1kB sent");
         let switching = serde_json::json!({"Step": "switching", "Services": ["shop_db"]});
         assert_eq!(told(switching), "restarting shop_db");
         let moved = serde_json::json!({"Step": "moved", "Pause": 2140});

@@ -333,10 +333,10 @@ fn lines(
             }
             (Some(WaitEnd::Met), ..) => ", done".to_owned(),
             (Some(WaitEnd::Failed(_)), ..) => ", failed".to_owned(),
-            (None, Some(reason), _) => format!(", waiting: {reason}"),
+            (None, Some(reason), _) => format!(", {}", crate::follow::waiting_text(&reason)),
             (None, None, Some(slot)) => format!(": {}", slot.error),
             (None, None, None) if message.is_empty() => String::new(),
-            (None, None, None) => format!(", waiting: {message}"),
+            (None, None, None) => format!(", {}", crate::follow::waiting_text(message)),
         };
         let text = format!("{name}: {} out of {} tasks{more}", progress.running, progress.wanted);
         Some((name.clone(), text))

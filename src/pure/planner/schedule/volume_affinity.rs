@@ -46,8 +46,7 @@ impl TaskVolumeAffinity {
         if placement.begins_volume && !stack.is_empty() {
             let newest = pass.last_deploy_of(stack);
             if !pass.elapsed(newest, STACK_SETTLE_DELAY, plan.key()) {
-                delay =
-                    Some("waiting for the other services of the stack to be deployed".to_owned());
+                delay = Some("waiting for a node to be chosen for its new volume".to_owned());
             }
         }
         Self { placement, delay, cluster_volumes: ClusterVolumeAffinity::of(pass, plan, task) }
