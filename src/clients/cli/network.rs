@@ -158,7 +158,8 @@ impl NetworkCommand {
             Self::Test(args) => args.run(ctx).await,
             Self::Create(args) => {
                 let id = ctx.client.create_network(&args.body()).await?;
-                Ok(ctx.out.line(id)?)
+                ctx.out.line(id)?;
+                Ok(ctx.out.note(format_args!("Created network {}", args.network))?)
             }
             Self::Inspect { networks, format, verbose } => {
                 let mut found = InspectResults::default();

@@ -185,7 +185,10 @@ async fn create(
             let (word, name) = (kind.singular(), &args.name);
             bail!("{error}: replace its value with `swarm {word} set {name} FILE`")
         }
-        created => Ok(ctx.out.line(created?.id)?),
+        created => {
+            ctx.out.line(created?.id)?;
+            Ok(ctx.out.note(format_args!("Created {} {}", kind.singular(), args.name))?)
+        }
     }
 }
 

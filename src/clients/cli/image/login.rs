@@ -73,7 +73,7 @@ impl LoginArgs {
         for service in renewed.services {
             ctx.out.line(service)?;
         }
-        Ok(())
+        Ok(ctx.out.note(format_args!("These now use the new credentials for {name}"))?)
     }
 
     async fn password(&self, ctx: &mut CommandContext) -> anyhow::Result<String> {

@@ -60,12 +60,14 @@ pub(crate) struct RegisterExternalServiceArgs {
 impl RegisterExternalServiceArgs {
     /// Registers an instance of a service, or renews its registration.
     pub(crate) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
+        let name = self.name.clone();
         let registration = self.registration();
         if let Err(wrong) = registration.read() {
             bail!(UsageError(wrong.to_string()));
         }
         let made = ctx.client.register_instance(&registration).await?;
-        Ok(ctx.out.line(made.id)?)
+        ctx.out.line(made.id)?;
+        Ok(ctx.out.note(format_args!("Registered an instance of service {name}"))?)
     }
 
     fn registration(self) -> Registration {
