@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The git server and the chat of the manual's examples, over HTTPS. The repositories and the file `messages` are in the current directory."""
+"""The manual's git server and chat, over HTTPS. The repositories and the file `messages` are in the current directory."""
 
 import os
 import ssl
