@@ -189,3 +189,22 @@ fn console_width() -> u16 {
     let exported = || std::env::var("COLUMNS").ok()?.parse().ok();
     reported.or_else(exported).unwrap_or(80)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_is_reported_on_stderr_and_its_name_printed_only_for_scripts() {
+        for (screen, name) in [(StdoutKind::Plain, "team\n"), (StdoutKind::Terminal(80), "")] {
+            let (stdout, stdout_writer) = io::pipe().unwrap();
+            let (stderr, stderr_writer) = io::pipe().unwrap();
+            let mut out = OutputStreams::to(Box::new(stdout_writer), Box::new(stderr_writer));
+            out.screen = screen;
+            out.changed("team", "Saved alert team").unwrap();
+            drop(out);
+            assert_eq!(io::read_to_string(stdout).unwrap(), name);
+            assert_eq!(io::read_to_string(stderr).unwrap(), "Saved alert team\n");
+        }
+    }
+}
