@@ -247,8 +247,9 @@ fn repushed_tag_is_rolled_out_to_every_host() {
 
     // Without the registry, a forced update restarts the tasks with the same image.
     let said = service(&lab, &["update", "--force", "app"]);
-    let (lines, stays) = (said.err.lines().count(), format!("keeping the digest sha256:{newest}"));
-    assert!(said.ok && lines == 1 && said.err.contains(&stays), "{}", said.err);
+    let (warning, rest) = said.err.split_once('\n').unwrap_or_default();
+    let stays = format!("keeping the digest sha256:{newest}");
+    assert!(said.ok && warning.contains(&stays) && rest == "Updating service app", "{}", said.err);
     runs(3, &newest);
 }
 
